@@ -21,6 +21,12 @@ class Tree(unittest.TestCase):
                 if re.match(r"(\.ci|benches|docs|packaging|spec|tests)/", word):
                     self.assertTrue(list(Path().glob(word)), word)
 
+    def test_the_replicas_types_come_before_the_functions_of_their_files(self):
+        for file in Path("model/consensus/src/replica").rglob("*.rs"):
+            source = file.read_text().partition("#[cfg(test)]")[0]
+            late = re.search(r"(?ms)^ *(pub\S* )?fn .*^#\[derive", source)
+            self.assertIsNone(late, f"{file}: see 'After an edit' in docs/internals/building.md")
+
     def test_every_file_of_the_model_is_mutated_or_excused(self):
         listed = survivors.parse(Path(survivors.FILE).read_text())
         sources = [str(file) for file in Path("model").rglob("*.rs")]

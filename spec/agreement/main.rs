@@ -24,10 +24,10 @@ reordered or lost. \"2+1+0 ballots\" means that node 0 may try to lead twice, an
 ";
 
 const REPORT_CONCLUSION: &str = "
-Shown: within these bounds, at most one value is chosen in a slot, that is, accepted by a majority
-in one ballot, and a replica decides only that value. The result is not vacuous: each scope has runs
-in which rival leaders propose different values, and runs in which a value is chosen in two ballots.
-The first scope also has runs in which leaders and a follower decide.
+Shown: within these bounds, no two replicas decide different values in a slot. At most one value is
+chosen there, that is, accepted by a majority in one ballot, and a replica decides only that value.
+The result is not vacuous: each scope has runs in which rival leaders propose different values, and
+runs in which a value is chosen in two ballots. In the first and the last scope, replicas decide.
 The model and its properties are in spec/agreement/src/actor_model.rs.
 
 Not shown: the responses to clients. `cargo run --bin check` adds that, with longer logs,
@@ -85,7 +85,16 @@ fn check_default_scopes(out: &mut dyn Write) -> io::Result<u8> {
         states += outcome.unique_states;
         match outcome.verdict {
             Verdict::Holds => writeln!(out, "  agreement holds in all {} states", outcome.unique_states)?,
-            Verdict::Violated { steps, reason } => {
+            Verdict::Violated { mut steps, mut reason } => {
+                // The properties count majorities. A protocol with other quorums may still be safe.
+                if bounds.delivers_votes {
+                    let harm = search(bounds, &Options { seeks_split: true, in_flight: Vec::new(), ..options });
+                    match harm.verdict {
+                        Verdict::Violated { steps: to_split, reason: split } => (steps, reason) = (to_split, split),
+                        Verdict::Holds => reason += &format!("; no split log in {} states", harm.unique_states),
+                        Verdict::NotWitnessed(_) | Verdict::OutOfTime => {}
+                    }
+                }
                 writeln!(out, "\nA counterexample, in which ballot 1.0 is round 1 of node 0:\n")?;
                 for (number, step) in (1..).zip(steps) {
                     writeln!(out, "{number:3}. {step}")?;

@@ -21,21 +21,24 @@ mod combinations;
 pub(crate) mod console;
 mod events;
 mod explore;
+mod harm;
 pub(crate) mod nearest;
 mod original;
 mod own;
+mod paths;
 mod relevance;
 mod replay;
 pub(crate) mod runs;
+pub(crate) mod subject;
 
 pub use arguments::SUBCOMMANDS;
-pub use catalogue::{Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
+pub use catalogue::{Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions, Site, Step};
 pub use events::{Events, Rejoin};
 pub use paxos_rules::bounds::{Ballots, Bounds, Crashes, TimerNames};
 
 use crate::report::method::describe_default_run;
 use arguments::{Arguments, Command};
-use clap::{Parser, error::ErrorKind};
+use clap::{CommandFactory, FromArgMatches, error::ErrorKind};
 use console::Console;
 use std::{ffi::OsString, io::IsTerminal, path::Path, process::ExitCode};
 
@@ -83,8 +86,8 @@ fn run(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Console<
 
 fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Console<'_>) -> Result<u8, String> {
     let usage_error = |error: clap::Error| format!("{}; `check --help` shows the usage", one_line(&error.to_string()));
-    let mut parsed = match Arguments::try_parse_from(arguments) {
-        Ok(parsed) => parsed,
+    let matches = match Arguments::command().try_get_matches_from(arguments) {
+        Ok(matches) => matches,
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
             console.say(error.to_string().trim_end());
             if error.kind() == ErrorKind::DisplayVersion {
@@ -94,13 +97,7 @@ fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Con
         }
         Err(error) => return Err(usage_error(error)),
     };
-    if let Some(Command::Run(own)) = &mut parsed.command
-        && let Some(file) = &own.file
-    {
-        (own.bounds, own.events) = bounds::read(file).map_err(|why| format!("{}: {why}", file.display()))?;
-        // Command-line options override the lines of the file.
-        parsed.try_update_from(arguments).map_err(usage_error)?;
-    }
+    let parsed = Arguments::from_arg_matches(&matches).map_err(usage_error)?;
     let needs_store_sources = matches!(
         parsed.command,
         Some(Command::Original | Command::Mutants { .. } | Command::Simulate { scope: None, .. })
@@ -110,13 +107,22 @@ fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Con
         return Err("this command applies only to the key-value store, not to this state machine".into());
     }
     match parsed.command {
+        None if parsed.check.digest_of_rules => {
+            console.say(&crate::record::proved::digest_of_rules()?);
+            Ok(0)
+        }
+        None if let Some(file) = parsed.check.scopes.iter().find(|name| paths::is_file(name)) => {
+            (arguments.len() == 2)
+                .ok_or_else(|| format!("{file} is taken for a file with a path: give nothing else with it"))?;
+            paths::run(catalogue, Path::new(file), console)
+        }
         None => check::run(catalogue, &parsed.check, console),
         Some(Command::Explore { write: Some(directory), .. }) => explore::write_gallery(catalogue, &directory, console),
         Some(Command::Explore { scope, address, .. }) => {
             let address =
                 address.unwrap_or_else(|| explore::default_or_free_address(crate::explorer::ADDRESS, console));
             match scope {
-                Some(scope) => explore::explore(catalogue, &scope, &address, console),
+                Some(scope) => explore::explore_named(catalogue, &scope, &address, console),
                 None => explore::gallery(catalogue, &address, console),
             }
         }
@@ -131,7 +137,10 @@ fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Con
         Some(Command::Replay { files, explore, address }) => {
             replay::run(&files, explore.then_some(address.as_str()), console)
         }
-        Some(Command::Run(arguments)) => own::run(catalogue, *arguments, console),
+        Some(Command::Run(arguments)) => {
+            let settings = matches.subcommand().map(|(_, matches)| subject::given(matches)).unwrap_or_default();
+            own::run(catalogue, *arguments, settings, console)
+        }
         Some(Command::Original) => original::run(catalogue, console),
         Some(Command::Mutants { names, simulate: true, .. }) => {
             crate::mutants::simulated::run(catalogue, &names, console)

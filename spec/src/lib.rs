@@ -29,6 +29,8 @@ pub mod explorer;
 mod gallery;
 pub mod mutants;
 pub mod original;
+mod path_file;
+mod question;
 pub mod record;
 pub mod replay;
 pub mod report;

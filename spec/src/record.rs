@@ -18,6 +18,7 @@
 //! `paxos-rules` decides whether it has passed.
 
 pub(crate) mod built;
+pub(crate) mod proved;
 
 use crate::report::method::{count_by_method, method_of_built_in};
 use crate::report::{ScopeReport, files};

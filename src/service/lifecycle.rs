@@ -77,7 +77,7 @@ impl Service {
         let membership = self.node.settings_or_initial(settings);
         let remaining_voters =
             membership.latest().voters().filter(|voter| !displaced.contains(&(usize::from(*voter) as u64)));
-        !displaced.is_empty() && !membership.latest().is_quorum(&remaining_voters.collect())
+        !displaced.is_empty() && !membership.latest().is_majority(&remaining_voters.collect())
     }
 
     /// Logs a warning if this node's disk ID or cluster ID is not the one that its peers expect.

@@ -1,4 +1,5 @@
-//! The core result: **at most one value is chosen in a slot, and replicas decide only that one.**
+//! The core result: **no two replicas decide different values in a slot.** At most one value is
+//! chosen there, and replicas decide only that one.
 //!
 //! This file runs the production replica in stateright's own [`ActorModel`]. It uses nothing else
 //! from `spec/`, so it can be audited on its own. `cargo run --bin agreement` runs
@@ -17,9 +18,13 @@ use stateright::Expectation::{Always, Sometimes};
 use stateright::actor::{Actor, ActorModel, Command as Output, Envelope, Id, Network, Out, model_timeout};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-/// The name of the property that at most one value is chosen in each slot.
+/// The name of the property that replicas decide the same value in each slot, and that majorities
+/// choose at most one.
 pub const AGREEMENT: &str = "agreement";
+/// The name of the first half of [`AGREEMENT`], which needs no notion of a quorum.
+pub const DECISIONS_AGREE: &str = "decisions agree";
 /// The name of the property that a replica decides only values that a majority has chosen.
 pub const DECIDED_IS_CHOSEN: &str = "what is decided is chosen";
 
@@ -38,6 +43,8 @@ pub struct Bounds {
     /// The followers that receive the leader's heartbeats and the leader's own vote, and can
     /// therefore decide as well.
     pub followers: &'static [usize],
+    /// Two groups of replicas between which no message is delivered.
+    pub apart: [&'static [usize]; 2],
 }
 
 /// Builds the model and its properties.
@@ -56,8 +63,12 @@ pub fn model(bounds: Bounds) -> ActorModel<BoundedReplica, Bounds, History> {
         })
         .property(Always, AGREEMENT, |model, state| {
             let chosen = state.history.chosen(model.actors.len());
-            chosen.iter().all(|one| chosen.iter().all(|other| one.slot != other.slot || one.value == other.value))
+            decisions_agree(&state.actor_states)
+                && chosen
+                    .iter()
+                    .all(|one| chosen.iter().all(|other| one.slot != other.slot || one.value == other.value))
         })
+        .property(Always, DECISIONS_AGREE, |_, state| decisions_agree(&state.actor_states))
         .property(Always, DECIDED_IS_CHOSEN, |model, state| {
             let chosen = state.history.chosen(model.actors.len());
             let mut decided = state.actor_states.iter().flat_map(|it| it.durable.log.range(..it.durable.decided));
@@ -79,6 +90,13 @@ pub fn model(bounds: Bounds) -> ActorModel<BoundedReplica, Bounds, History> {
         let decided = |node: Id| state.actor_states[usize::from(node)].durable.decided;
         state.actor_states.iter().any(|it| it.following.is_some_and(|leader| decided(leader.node) < it.durable.decided))
     })
+}
+
+/// Whether any two replicas have the same values in the slots that both have decided.
+fn decisions_agree(replicas: &[Arc<State<Kv>>]) -> bool {
+    let logs = replicas.iter().map(|it| it.durable.log.range(..it.durable.decided));
+    let all = Vec::from_iter(logs.flatten());
+    all.iter().all(|(slot, value)| all.iter().all(|(other_slot, other)| slot != other_slot || value == other))
 }
 
 /// A value that a leader has proposed in an `Accept` message.
@@ -200,8 +218,11 @@ impl BoundedReplica {
         let mut all = Out::new();
         let result = handler(&mut all);
         let is_excluded = |dst: Id| dst != id && !self.bounds.followers.contains(&dst.into());
+        let [one, other] = self.bounds.apart;
+        let crosses = |src: Id, dst: Id| one.contains(&src.into()) && other.contains(&dst.into());
         for output in all {
             match output {
+                Output::Send(dst, _) if crosses(id, dst) || crosses(dst, id) => {}
                 Output::Send(_, Message::HeartbeatAck { .. }) => {}
                 Output::Send(dst, Message::Heartbeat { ballot, .. } | Message::Accepted { ballot, .. })
                     if ballot.node == id && is_excluded(dst) => {}

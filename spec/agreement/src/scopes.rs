@@ -17,43 +17,94 @@ pub struct Scope<B = Bounds> {
     pub bounds: B,
 }
 
+const CONNECTED: [&[usize]; 2] = [&[], &[]];
+
 /// The scopes of the agreement model. In a summary, "2+1+0 ballots" means that node 0 may begin two
 /// ballots, node 1 one, and node 2 none.
-pub const SCOPES: [Scope; 5] = [
+pub const SCOPES: [Scope; 6] = [
     Scope {
         name: "actor-model",
         summary: "3 replicas, 1 slot, 1+1+0 ballots, no restarts, no duplicates, \
                   heartbeats to nodes 0 and 1 are never delivered",
         default: true,
-        bounds: Bounds { elections: &[1, 1, 0], slots: 1, crashes: 0, delivers_votes: true, followers: &[2] },
+        bounds: Bounds {
+            elections: &[1, 1, 0],
+            slots: 1,
+            crashes: 0,
+            delivers_votes: true,
+            followers: &[2],
+            apart: CONNECTED,
+        },
     },
     Scope {
         name: "actor-model-restarts",
         summary: "3 replicas, 1 slot, 1+1+0 ballots, any restarts, no duplicates, \
                   heartbeats and `Accepted` are never delivered",
         default: true,
-        bounds: Bounds { elections: &[1, 1, 0], slots: 1, crashes: 1, delivers_votes: false, followers: &[] },
+        bounds: Bounds {
+            elections: &[1, 1, 0],
+            slots: 1,
+            crashes: 1,
+            delivers_votes: false,
+            followers: &[],
+            apart: CONNECTED,
+        },
     },
     Scope {
         name: "actor-model-three-ballots",
         summary: "3 replicas, 1 slot, 2+1+0 ballots, no restarts, no duplicates, \
                   heartbeats and `Accepted` are never delivered",
         default: true,
-        bounds: Bounds { elections: &[2, 1, 0], slots: 1, crashes: 0, delivers_votes: false, followers: &[] },
+        bounds: Bounds {
+            elections: &[2, 1, 0],
+            slots: 1,
+            crashes: 0,
+            delivers_votes: false,
+            followers: &[],
+            apart: CONNECTED,
+        },
     },
     Scope {
         name: "actor-model-three-owners",
         summary: "3 replicas, 1 slot, 1+1+1 ballots, no restarts, no duplicates, \
                   heartbeats and `Accepted` are never delivered",
         default: false,
-        bounds: Bounds { elections: &[1, 1, 1], slots: 1, crashes: 0, delivers_votes: false, followers: &[] },
+        bounds: Bounds {
+            elections: &[1, 1, 1],
+            slots: 1,
+            crashes: 0,
+            delivers_votes: false,
+            followers: &[],
+            apart: CONNECTED,
+        },
     },
     Scope {
         name: "actor-model-two-slots",
         summary: "3 replicas, 2 slots, 1+1+0 ballots, no restarts, no duplicates, \
                   heartbeats and `Accepted` are never delivered",
         default: false,
-        bounds: Bounds { elections: &[1, 1, 0], slots: 2, crashes: 0, delivers_votes: false, followers: &[] },
+        bounds: Bounds {
+            elections: &[1, 1, 0],
+            slots: 2,
+            crashes: 0,
+            delivers_votes: false,
+            followers: &[],
+            apart: CONNECTED,
+        },
+    },
+    Scope {
+        name: "actor-model-five",
+        summary: "5 replicas, 1 slot, 1+0+0+0+1 ballots, no restarts, no duplicates, \
+                  heartbeats and messages between nodes 0 or 1 and nodes 3 or 4 are never delivered",
+        default: true,
+        bounds: Bounds {
+            elections: &[1, 0, 0, 0, 1],
+            slots: 1,
+            crashes: 0,
+            delivers_votes: true,
+            followers: &[],
+            apart: [&[0, 1], &[3, 4]],
+        },
     },
 ];
 

@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a search has a time limit; the model has no clock")]
 
-use crate::actor_model::{AGREEMENT, BoundedReplica, Bounds, DECIDED_IS_CHOSEN, History, Msg, model};
+use crate::actor_model::{AGREEMENT, BoundedReplica, Bounds, DECIDED_IS_CHOSEN, DECISIONS_AGREE, History, Msg, model};
 use crate::display;
 use crate::linearizable::{self, LINEARIZABLE};
 use stateright::actor::register::RegisterMsg;
@@ -24,6 +24,8 @@ pub struct Options {
     pub time_limit: Option<Duration>,
     /// Messages that are in the network from the start.
     pub in_flight: Vec<Envelope<Msg>>,
+    /// Whether only a split log ends the search, and no count of votes.
+    pub seeks_split: bool,
 }
 
 /// The statistics and the verdict of a search.
@@ -56,7 +58,9 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
     let time_left = || options.time_limit.map(|limit| limit.saturating_sub(began.elapsed()));
     let cluster = || model(bounds).init_network(Network::new_unordered_nonduplicating(options.in_flight.clone()));
     let check = |depth: usize| {
-        let builder = cluster().checker().finish_when(HasDiscoveries::AnyFailures).target_max_depth(depth);
+        let split = HasDiscoveries::AnyOf([DECISIONS_AGREE].into());
+        let end = if options.seeks_split { split } else { HasDiscoveries::AnyFailures };
+        let builder = cluster().checker().finish_when(end).target_max_depth(depth);
         // Use at least two threads, because stateright's single-threaded checker ignores the
         // timeout.
         let builder = builder.threads(options.threads.max(2));
@@ -68,12 +72,16 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
     };
     // With several threads, stateright's first counterexample need not be the shortest. So search
     // again with a lower depth limit until no shorter one is found.
-    let violated = violated_property(&checker);
+    let split = checker.discovery(DECISIONS_AGREE).map(|_| DECISIONS_AGREE);
+    let violated = if options.seeks_split { split } else { violated_property(&checker) };
     let shorter = |path: &Path| check(path.clone().into_vec().len())?.discovery(violated?);
     let verdict = if let Some(path) = successors(violated.and_then(|name| checker.discovery(name)), shorter).last() {
         let state = path.last_state();
         let chosen = || display::describe_chosen_value(&state.history.chosen(bounds.elections.len()));
         let reason = match violated.unwrap_or_default() {
+            AGREEMENT | DECISIONS_AGREE if split.is_some() => {
+                format!("the log is split: {}", display::describe_decided_entry(&state.actor_states))
+            }
             AGREEMENT => chosen(),
             DECIDED_IS_CHOSEN => format!("{}, but {}", display::describe_decided_entry(&state.actor_states), chosen()),
             name => format!("\"{name}\" does not hold"),
@@ -81,6 +89,8 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
         Verdict::Violated { steps: path.into_actions().iter().map(display::describe_step).collect(), reason }
     } else if time_left() == Some(Duration::ZERO) {
         Verdict::OutOfTime
+    } else if options.seeks_split {
+        Verdict::Holds
     } else {
         check_sometimes_properties(&checker)
     };

@@ -23,7 +23,7 @@ fn the_binary_reports_its_result_and_refers_to_the_check_binary() {
     let output = agreement(&[]).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{text}");
-    assert_eq!(text.matches("\n  agreement holds in all ").count(), 3, "{text}");
+    assert_eq!(text.matches("\n  agreement holds in all ").count(), 4, "{text}");
     assert!(text.contains("`cargo run --bin check` adds") && text.contains("\nPASSED: "), "{text}");
 }
 

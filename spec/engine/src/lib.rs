@@ -17,6 +17,7 @@
 //!   history of a run (the *record*) and checks it against the rules. Actors cannot see the record.
 //! - [`run`] visits every state, [`seek`] looks for a violation of one property, [`shorten`] and
 //!   [`thin`] shorten a counterexample.
+//! - [`System::breadth_first`] shows each transition to a caller who has a question of their own.
 //! - [`simulate`] performs random runs of systems that are too large for an exhaustive search.
 //! - [`replay`] returns the details of each step of a path, and [`encode`] returns a link to the
 //!   path in stateright's web interface, the Explorer.
@@ -24,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 mod arena;
+mod breadth_first;
 mod cache;
 mod depth_first;
 mod dropped_messages;
@@ -44,14 +46,17 @@ mod text;
 mod variants;
 
 pub use arena::{Arena, stable_hash};
+pub use breadth_first::{Transition, Tree, breadth_first};
 pub use ghost::{
     Cost, Depends, Ghost, NoGhost, Observed, Part, Predicate, Rule, StepView, TopicFacts, TopicFactsOf, View,
 };
 pub use initial_state::{InitialNode, InitialState};
 pub use interner::{Envelope, Interner, Local, LocalParts};
-pub use path::{StepRecord, decode, encode, replay, walk};
+pub use path::{Fate, StepRecord, decode, encode, replay, walk};
 pub use properties::{DEAD_STAYS_DEAD, NO_PANIC, PREDICATES_MAX, RULES_MAX};
-pub use run::{Limits, Outcome, Progress, RunOptions, Stop, Strategy, now, resident_bytes, run, seek, shorten, thin};
+pub use run::{
+    Limits, Outcome, Progress, RunOptions, Stop, Strategy, now, resident_bytes, run, seek, seek_any, shorten, thin,
+};
 pub use settings::Settings;
 pub use simulate::{Random, Simulation, SimulationOptions, random_path, simulate};
 pub use state::{Action, State};

@@ -9,6 +9,17 @@ use actor_step::Input;
 use stateright::Model;
 use stateright::actor::Id;
 
+/// What has become of a message that a step has sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// It is in flight.
+    InFlight,
+    /// The network always loses it, or its receiver is no actor.
+    Lost,
+    /// The search has dropped it, because its delivery would change nothing.
+    Dead,
+}
+
 /// One step of a path, with everything that it changed.
 pub struct StepRecord<A: Subject> {
     /// The delivery, timeout or restart that was performed.
@@ -26,6 +37,8 @@ pub struct StepRecord<A: Subject> {
     /// The messages that the node sent, in the order of sending and without duplicates. Each tuple
     /// holds the destination, the message, and whether this step added the message to the network.
     pub sends: Vec<(Id, A::Msg, bool)>,
+    /// What has become of each of `sends`.
+    pub fates: Vec<Fate>,
     /// The timers that the step set, including those that were set already.
     pub timers_set: Vec<A::Timer>,
     /// The timers that the step cancelled.
@@ -89,6 +102,11 @@ pub(crate) fn build_step_record<A: Subject, G: Ghost<A>>(
         .sends_all
         .iter()
         .map(|send| (interner.envelope(*send), !was_in_flight(send) && next.network.contains(send)));
+    let fate = |send: &u32| match send {
+        _ if next.network.contains(send) => Fate::InFlight,
+        _ if step.sends.contains(send) => Fate::Dead,
+        _ => Fate::Lost,
+    };
     let is_removed = |message: &&u32| !(next.network.contains(message) || consumed && delivered(**message));
     let removed = state.network.iter().filter(is_removed).map(|message| interner.envelope(*message));
     StepRecord {
@@ -99,6 +117,7 @@ pub(crate) fn build_step_record<A: Subject, G: Ghost<A>>(
         before: interner.local_state(step.local).clone(),
         after: interner.local_state(step.next).clone(),
         sends: sent.map(|(envelope, new)| (envelope.dst, envelope.msg.clone(), new)).collect(),
+        fates: step.sends_all.iter().map(fate).collect(),
         timers_set: timers(&step.timers_set),
         timers_cancelled: timers(&step.timers_cancelled),
         touched: step.touched,

@@ -32,7 +32,11 @@ pub struct System<A: Subject, G: Ghost<A>> {
     prefix: Arc<Vec<Action>>,
     pub(crate) start: Arc<State>,
     svg: Option<Svg<A, G>>,
+    /// [`System::append_successors`], as compiled by the optimised crate that has built the system.
+    pub(crate) expand: Expand<A, G>,
 }
+
+type Expand<A, G> = fn(&System<A, G>, &State, &mut Vec<(Action, State)>);
 
 /// The properties of a system and the caches of their results. All clones of the system share them.
 #[derive(Default)]
@@ -115,6 +119,7 @@ impl<A: Subject, G: Ghost<A>> Clone for System<A, G> {
             prefix: Arc::clone(&self.prefix),
             start: Arc::clone(&self.start),
             svg: self.svg,
+            expand: self.expand,
         }
     }
 }
@@ -179,6 +184,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             initial,
             prefix: Arc::default(),
             svg: None,
+            expand: Self::append_successors,
         }
     }
 

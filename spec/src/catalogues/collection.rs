@@ -5,6 +5,7 @@ use crate::cli::{Bounds, Catalogue, Events, Exhibit, RunOptions, ScopeInfo, Scop
 use crate::explorer::original::{ORIGINALS, Original};
 use crate::explorer::source::Source;
 use crate::original::AGREEMENT;
+use crate::path_file::Step;
 use crate::report::{Counterexample, files, progress::Observer, violations::Violation};
 use std::path::Path;
 use std::time::Duration;
@@ -21,7 +22,12 @@ pub(crate) trait Collection: Sync {
     fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String>;
 
     fn only(name: &str) -> Option<Box<dyn Catalogue>> {
-        Self::all().chain(boxed(ORIGINALS)).find(|one| one.scopes()[0].name == name)
+        Self::all().chain(Self::unlisted()).find(|one| one.scopes()[0].name == name)
+    }
+
+    /// The scopes that have a name, but are no part of the check.
+    fn unlisted() -> impl Iterator<Item = Box<dyn Catalogue>> {
+        std::iter::empty()
     }
 
     fn find(name: &str) -> Box<dyn Catalogue> {
@@ -71,6 +77,14 @@ impl<C: Collection> Catalogue for C {
 
     fn source(&self, name: &str) -> Result<Box<dyn Source>, String> {
         Self::find(name).source(name)
+    }
+
+    fn with_script(&self, name: &str, steps: &[Step]) -> Result<Box<dyn Catalogue>, String> {
+        Self::find(name).with_script(name, steps)
+    }
+
+    fn has(&self, name: &str) -> bool {
+        Self::only(name).is_some()
     }
 
     fn bounds(&self, name: &str) -> String {

@@ -4,6 +4,8 @@ use super::collection::{Collection, boxed};
 use super::own::{self, CustomScope};
 use super::single::Single;
 use crate::cli::{Bounds, Catalogue, Events};
+use crate::explorer::original::ORIGINALS;
+use crate::gallery::story_scopes;
 use paxos_rules::scopes::run::compiled;
 use paxos_rules::scopes::{catalogue, identity, level_2, standalone};
 use paxos_rules::store::messages;
@@ -26,6 +28,10 @@ impl Collection for Scopes {
             .chain(boxed(level_2::scopes()))
             .chain(boxed(messages::scopes().into_iter().map(|scope| Single { scope, search: messages::compiled })))
             .chain(boxed(others))
+    }
+
+    fn unlisted() -> impl Iterator<Item = Box<dyn Catalogue>> {
+        boxed(ORIGINALS).chain(boxed(story_scopes().map(|scope| Single { scope, search: compiled })))
     }
 
     fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {

@@ -3,6 +3,7 @@
 use crate::cli::{Catalogue, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::{self, source::Source};
+use crate::path_file::{Step, with_script};
 use crate::report::Counterexample;
 use crate::report::progress::Observer;
 use crate::report::violations::Violation;
@@ -60,6 +61,10 @@ impl<M: Specified> Catalogue for Single<M> {
 
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
         Ok(Box::new(explorer::both_pages(&self.scope, explorer::system(&self.scope)?.with_svg(explorer::svg))))
+    }
+
+    fn with_script(&self, _: &str, steps: &[Step]) -> Result<Box<dyn Catalogue>, String> {
+        Ok(Box::new(Single { scope: with_script(&self.scope, steps)?, search: self.search }))
     }
 
     fn bounds(&self, _: &str) -> String {

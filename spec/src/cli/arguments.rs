@@ -1,6 +1,6 @@
 //! The arguments of `check`: each option with its help text and its parser.
 
-use super::{Bounds, Events};
+use super::subject::ScopeOptions;
 use crate::explorer::ADDRESS;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ pub(super) struct Arguments {
 
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct CheckArguments {
-    /// Scopes to run [default: all default scopes]
+    /// Scopes to run, or one file with a path to take [default: all default scopes]
     #[arg(value_name = "SCOPE")]
     pub(super) scopes: Vec<String>,
     /// List the scopes and run nothing
@@ -65,6 +65,13 @@ pub(super) struct CheckArguments {
     /// How many seconds to search for a shorter counterexample
     #[arg(long, value_name = "N", hide = true)]
     pub(super) shortening_seconds: Option<u64>,
+    /// How many seconds to search for harm after a step has differed from the proved protocol; 0
+    /// for not at all [default: --total-seconds, or 60]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = whole_number)]
+    pub(super) harm_seconds: Option<u64>,
+    /// Print the digest of the rules that spec/proof/run compares with the proof, and run nothing
+    #[arg(long, hide = true, exclusive = true)]
+    pub(super) digest_of_rules: bool,
     /// Check only this property, and ignore violations of others except `no-panic`
     #[arg(long, value_name = "NAME", requires = "scopes", conflicts_with_all = ["record", "verify", "list"])]
     pub(super) property: Option<String>,
@@ -82,15 +89,24 @@ pub(super) struct CheckArguments {
     /// catalogue that it builds does not know
     #[arg(skip)]
     pub(super) is_other_machine: bool,
+    /// The lines with which a path file chooses the scope of `check run`
+    #[arg(skip)]
+    pub(super) header: Option<String>,
 }
 
 /// The arguments of `check run`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct CustomScopeArguments {
-    /// A file with one bound per line, as in `replicas = 4`; command-line options override it
+    /// A file with one bound per line, as in `replicas = 4`; command-line options override it. If
+    /// it has steps, the search begins after them
     pub(super) file: Option<PathBuf>,
-    #[command(flatten)]
-    pub(super) bounds: Bounds,
+    /// Print a shortest path to a state in which EXPR is true, as in
+    /// 'nodes.filter(n, n.leads).size() >= 2'; a wrong EXPR lists the fields
+    #[arg(long, value_name = "EXPR", conflicts_with_all = ["never", "explore", "property", "json", "table"])]
+    pub(super) find: Option<String>,
+    /// Check that EXPR is true in no state
+    #[arg(long, value_name = "EXPR", conflicts_with_all = ["explore", "property", "json", "table"])]
+    pub(super) never: Option<String>,
     /// Explore the states in a browser instead of checking them
     #[arg(long)]
     pub(super) explore: bool,
@@ -116,14 +132,14 @@ pub(super) struct CustomScopeArguments {
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
     #[command(flatten)]
-    pub(super) events: Events,
+    scope: ScopeOptions,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
     /// See Paxos step by step in a browser: stories, or the states of any scope
     Explore {
-        /// The scope to walk through; without one, the gallery of stories and scopes
+        /// The scope to walk through, or a file with a path; without one, the gallery of stories and scopes
         scope: Option<String>,
         /// Address to listen on [default: 127.0.0.1:8300, or a free port if that one is taken]
         #[arg(long, value_name = "HOST:PORT")]

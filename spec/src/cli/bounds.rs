@@ -1,28 +1,23 @@
-//! Reads the bounds of a user-defined scope from a file with one option of `check run` per line.
+//! Reads a file with bounds or with a path, and parses its lines `NAME = VALUE`.
 
-use super::Events;
+use super::subject::ScopeOptions;
+use crate::path_file::PathFile;
 use clap::Parser;
 use encoding_rs_io::DecodeReaderBytes;
-use paxos_rules::bounds::Bounds;
 use std::fs;
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
-/// The maximum size of a file with bounds, in bytes.
-const FILE_MAX: u64 = 64 << 10;
+/// The maximum size of a file, in bytes. A path of 2,000 steps takes a fifth of it.
+const FILE_MAX: u64 = 1 << 20;
 
-/// The options that a file may have.
-#[derive(Parser)]
-#[command(no_binary_name = true, disable_help_flag = true)]
-pub(crate) struct FileOptions {
-    #[command(flatten)]
-    pub(crate) bounds: Bounds,
-    #[command(flatten)]
-    pub(crate) events: Events,
+/// Reads `file`, and checks its lines `NAME = VALUE`. An error names the file.
+pub(super) fn read(file: &Path) -> Result<PathFile, String> {
+    read_unnamed(file).map_err(|why| format!("{}: {why}", file.display()))
 }
 
 #[allow(clippy::disallowed_types, reason = "a pipe has no length, so the read itself is bounded")]
-pub(super) fn read(file: &Path) -> Result<(Bounds, Events), String> {
+fn read_unnamed(file: &Path) -> Result<PathFile, String> {
     let mut input = fs::File::open(file).map_err(|error| error.to_string())?.take(FILE_MAX + 1);
     let mut text = String::new();
     let read = DecodeReaderBytes::new(&mut input).read_to_string(&mut text);
@@ -33,46 +28,61 @@ pub(super) fn read(file: &Path) -> Result<(Bounds, Events), String> {
         return Err("the file is neither UTF-8 nor UTF-16 with a byte order mark: save it as UTF-8".into());
     }
     read.map_err(|error| error.to_string())?;
-    let bounds = parse(&text)?;
+    let parsed = PathFile::parse(&text)?;
     // A file that was saved empty by mistake must not pass as the default scope.
-    if bounds == Default::default() {
+    if parsed == PathFile::default() {
         return Err("it has no bounds: write one NAME = VALUE per line, as in `replicas = 3`".into());
     }
-    Ok(bounds)
+    settings(&parsed.header)?;
+    Ok(parsed)
 }
 
-/// Parses bounds from `text`, which has one `option = value` per line. A `#` begins a comment.
-/// Case does not matter, and lines end with LF, CR LF or CR.
-fn parse(text: &str) -> Result<(Bounds, Events), String> {
-    let text = text.replace("\r\n", "\n").replace('\r', "\n").to_ascii_lowercase();
-    let mut options: Vec<String> = Vec::new();
-    for (number, line) in (1..).zip(text.lines()) {
-        let line = line.split('#').next().unwrap_or_default().trim();
-        if line.is_empty() {
-            continue;
-        }
+/// An option of [`ScopeOptions`], without its hyphens, and its value.
+pub(super) type Setting = (String, String);
+
+/// Splits and checks the `lines` of a file. A `#` begins a comment, and case does not matter.
+pub(super) fn settings(lines: &[(usize, String)]) -> Result<Vec<Setting>, String> {
+    let mut all: Vec<Setting> = Vec::new();
+    for (number, line) in lines {
         let wrong = |why: String| format!("line {number}: {why}");
-        let (name, value) = line.split_once('=').ok_or_else(|| wrong("it must be NAME = VALUE".into()))?;
-        let name = name.trim().trim_start_matches('-').replace('_', "-");
-        let option = format!("--{name}={}", value.trim().trim_matches('"'));
+        let line = line.split('#').next().unwrap_or_default().to_ascii_lowercase();
+        let (name, value) = line.split_once('=').unwrap_or_default();
+        let setting =
+            (name.trim().trim_start_matches('-').replace('_', "-"), value.trim().trim_matches('"').to_owned());
         // Parse the option by itself first, so that an error can name its line.
-        FileOptions::try_parse_from([&option]).map_err(|error| wrong(super::one_line(&error.to_string())))?;
-        if options.iter().any(|other| other.split('=').next() == option.split('=').next()) {
-            return Err(wrong(format!("`{name}` is given twice")));
+        options(std::slice::from_ref(&setting)).map_err(wrong)?;
+        if all.iter().any(|(name, _)| *name == setting.0) {
+            return Err(wrong(format!("`{}` is given twice", setting.0)));
         }
-        options.push(option);
+        all.push(setting);
     }
-    FileOptions::try_parse_from(options)
-        .map(|line| (line.bounds, line.events))
+    Ok(all)
+}
+
+pub(super) fn options(settings: &[Setting]) -> Result<ScopeOptions, String> {
+    let arguments = settings.iter().map(|(name, value)| format!("--{name}={value}"));
+    ScopeOptions::try_parse_from(["check".into()].into_iter().chain(arguments))
         .map_err(|error| super::one_line(&error.to_string()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{parse, read};
-    use crate::cli::{Ballots, Bounds, Crashes};
+    use crate::cli::{Ballots, Bounds, Crashes, Events};
+    use crate::path_file::PathFile;
     use crate::scopes::Scope;
     use std::fs;
+
+    fn options(file: &PathFile) -> Result<(Bounds, Events), String> {
+        super::options(&super::settings(&file.header)?).map(|options| (options.bounds, options.events))
+    }
+
+    fn parse(text: &str) -> Result<(Bounds, Events), String> {
+        options(&PathFile::parse(text)?)
+    }
+
+    fn read(file: &std::path::Path) -> Result<(Bounds, Events), String> {
+        options(&super::read(file)?)
+    }
 
     fn scope(text: &str) -> Scope {
         Scope::own(&parse(text).unwrap().0).unwrap()
@@ -89,6 +99,7 @@ mod tests {
         let changes = [
             ("replicas=4", "4 replicas"),
             ("learners=1", "1 learner"),
+            ("quorums=3,1", "3 voters elect and 1 accept"),
             ("slots=3", "3 slots"),
             ("ballots=2", "2+0+0 ballots"),
             ("crashes=1", "1 restart"),

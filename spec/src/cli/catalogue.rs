@@ -4,6 +4,8 @@
 
 use super::Events;
 use super::nearest::unknown_name_error;
+pub use crate::gallery::Site;
+pub use crate::path_file::Step;
 use crate::report::{Counterexample, files, progress::Observer, violations::Violation};
 use paxos_rules::bounds::Bounds;
 pub use paxos_rules::scopes::run::{RunOptions, SimulateOptions};
@@ -115,8 +117,19 @@ pub trait Catalogue: Sync {
     }
 
     /// Serves the Explorer on scope `name` until the process ends. The error is one line.
-    fn explore(&self, name: &str, address: SocketAddr) -> Result<(), String> {
-        crate::explorer::server::serve_source(&*self.source(name)?, address)
+    fn explore(&self, name: &str, address: SocketAddr, site: &Site<'_>) -> Result<(), String> {
+        site.serve(&*self.source(name)?, address)
+    }
+
+    /// Builds a catalogue whose only scope is `name`, with `steps` at the end of its script. An
+    /// error is a message for the user.
+    fn with_script(&self, name: &str, _steps: &[Step]) -> Result<Box<dyn Catalogue>, String> {
+        Err(format!("scope `{name}` has no single messages between replicas, so it takes no script"))
+    }
+
+    /// Whether there is a scope `name`, even if [`Self::scopes`] does not list it.
+    fn has(&self, name: &str) -> bool {
+        self.scopes().iter().any(|scope| scope.name == name) || self.exhibits().iter().any(|it| it.scope == name)
     }
 
     /// Returns the data source of the Explorer's page for scope `name`. An error is a one-line

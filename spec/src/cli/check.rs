@@ -5,13 +5,13 @@ use super::arguments::{CheckArguments, SUBCOMMANDS};
 use super::catalogue::{Catalogue, RunOptions, ScopeInfo};
 use super::console::Console;
 use super::nearest::unknown_name_error;
-use super::relevance;
 use super::runs::{Task, Until, run_all};
+use super::{harm, paths, relevance};
 use crate::{
     engine,
     record::{self, Status, built},
     report::{
-        RunReport, ScopeReport, Totals, files,
+        Harm, RunReport, ScopeReport, Totals, files,
         summary::{Context, summary},
         table,
         violations::{self, Violation},
@@ -35,6 +35,19 @@ const SECONDS_LARGE: u64 = 1500;
 
 /// The time limit of the search for a shorter counterexample with `--total-seconds`, in seconds.
 const SHORTENING_SECONDS_QUICK: u64 = 2;
+
+/// The default time limit of the search for harm, in seconds.
+const HARM_SECONDS: u64 = 60;
+
+/// The limits of a single search, which by default are those of a larger scope.
+pub(super) fn limits_of_larger_scope(seconds: Option<u64>, memory_mib: Option<u64>) -> engine::Limits {
+    let time = Duration::from_secs(seconds.unwrap_or(SECONDS_LARGE));
+    engine::Limits {
+        time: Some(time),
+        unique: None,
+        memory: Some(memory_mib.unwrap_or(MEMORY_MIB_LARGE).saturating_mul(1 << 20)),
+    }
+}
 
 /// Runs the scopes that `arguments` ask for, and returns the exit status. Fails with a one-line
 /// message if the arguments are wrong or a file cannot be written.
@@ -87,7 +100,22 @@ pub(super) fn run(
     let total = arguments.total_seconds.map(Duration::from_secs);
     let until = if arguments.first { Until::FirstViolation(total) } else { Until::AllEnded };
     let began = engine::now();
-    let (reports, violations) = run_all(catalogue, &tasks, until, console)?;
+    let (reports, mut violations) = run_all(catalogue, &tasks, until, console)?;
+    let harm_seconds = arguments.harm_seconds.or(arguments.total_seconds).unwrap_or(HARM_SECONDS);
+    let mut harm = None;
+    if arguments.property.is_none() && harm_seconds > 0 {
+        let plan = harm::Plan {
+            reports: &reports,
+            is_of_all: arguments.scopes.is_empty(),
+            options: tasks[0].options.clone(),
+            time: Duration::from_secs(harm_seconds),
+        };
+        harm = harm::search(catalogue, &plan, &mut violations, console)?;
+    }
+    // Without reductions, the steps of a counterexample have other numbers than in the Explorer.
+    if !arguments.no_reductions {
+        paths::save(catalogue, &mut violations, arguments.header.as_deref(), console.directory)?;
+    }
     let seconds = began.elapsed().as_secs_f64();
     let skipped = tasks.len() - reports.len();
 
@@ -113,13 +141,17 @@ pub(super) fn run(
     }
     let totals = Totals::of(&reports, seconds);
     let counterexamples = violations.iter().map(Violation::summary).collect();
-    let report = RunReport { scopes: reports, totals, marks, counterexamples, record, exit_status };
+    let report = RunReport { scopes: reports, totals, marks, counterexamples, harm, record, exit_status };
     if prints_json {
         let written = console.out.write_all(files::json(&report)?.as_bytes()).and_then(|()| console.out.flush());
         return written.map(|()| exit_status).map_err(|error| format!("cannot write to the standard output: {error}"));
     }
     if !violations.is_empty() {
-        console.say(&format!("{}\n", violations::text(&violations).trim_end()));
+        let text = match report.harm {
+            Some(Harm::Found(_)) => violations::text_beginning_with(&violations, 0),
+            _ => violations::text(&violations),
+        };
+        console.say(&format!("{}\n", text.trim_end()));
     }
     if arguments.table {
         console.say(&format!("{}\n", table::table(&report, console.out_is_terminal).trim_end()));
@@ -160,6 +192,7 @@ fn context<'a>(
         hints: too_large.map(|scope| (scope.name.as_str(), catalogue.hints(&scope.name))).collect(),
         has_total_time_limit: arguments.total_seconds.is_some(),
         shows_events: arguments.table,
+        rules_are_proved: record::proved::rules_are_proved(),
         coloured: false,
     }
 }

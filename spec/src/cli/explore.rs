@@ -5,8 +5,11 @@ use super::catalogue::{Catalogue, SimulateOptions};
 use super::check::find;
 use super::console::Console;
 use super::runs::{with_progress, write};
+use super::subject::Subject;
+use super::{bounds, paths};
 use crate::explorer::server::connect_while;
-use crate::gallery::{Gallery, has_walk, scope_path};
+use crate::gallery::{Gallery, Site, has_walk, scope_path};
+use crate::path_file::follow;
 use crate::report::{ScopeReport, Verdict, files, is_violated, properties_with, table, violations};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -47,15 +50,34 @@ pub(super) fn default_or_free_address(usual: &str, console: &mut Console<'_>) ->
     }
 }
 
-pub(super) fn explore(
+/// Serves the scope that `name` names: by itself, or as a file with a path.
+pub(super) fn explore_named(
     catalogue: &dyn Catalogue,
-    scope: &str,
+    name: &str,
     address: &str,
     console: &mut Console<'_>,
 ) -> Result<u8, String> {
-    let scopes = catalogue.scopes();
-    let is_exhibit = catalogue.exhibits().iter().any(|exhibit| exhibit.scope == scope);
-    let name = if is_exhibit { scope } else { &find(&scopes, scope)?.name };
+    if !paths::is_file(name) {
+        return explore(&Subject::new(catalogue, &[("scope".into(), name.into())], &[])?, "", address, console);
+    }
+    let file = bounds::read(&console.directory.join(name))?;
+    let subject = Subject::of_file(catalogue, &file).map_err(|why| format!("{name}: {why}"))?;
+    let followed = follow(&*subject.source()?, &file.steps);
+    for note in followed.notes.iter().chain(&followed.stuck) {
+        let _ = writeln!(console.err, "{name}: {note}");
+    }
+    explore(&subject, &followed.links(), address, console)
+}
+
+/// Serves `subject`, and prints the address of the state after `steps`.
+pub(super) fn explore(
+    subject: &Subject<'_>,
+    steps: &str,
+    address: &str,
+    console: &mut Console<'_>,
+) -> Result<u8, String> {
+    let catalogue = subject.catalogue();
+    let name = &subject.name;
     // `Catalogue::explore` takes an address and binds it, so this listener is closed again.
     let (_, address) = listen(address)?;
     if let Err(broken) = catalogue.begin(name) {
@@ -63,12 +85,16 @@ pub(super) fn explore(
             writeln!(console.err, "check: `{name}` cannot be explored: {broken}; `check {name}` prints the details");
         return Ok(1);
     }
-    let page = if has_walk(name) { "walk" } else { "" };
+    let page = match steps {
+        "" => if has_walk(name) { "walk" } else { "" }.to_owned(),
+        steps => format!("walk#/steps/0/{steps}"),
+    };
+    let site = Site { catalogue: subject.all, header: &subject.header };
     let line = format!(
         "Explorer of scope `{name}`, listening on http://{address}/{page} (Ctrl-C ends it)\nStateright's UI: http://{address}/"
     );
     let served = thread::scope(|threads| {
-        let server = threads.spawn(|| catalogue.explore(name, address));
+        let server = threads.spawn(|| catalogue.explore(name, address, &site));
         let listens = connect_while(address, || !server.is_finished()).is_ok();
         let end = || server.join().unwrap_or_else(|panic| resume_unwind(panic));
         if listens {
@@ -106,7 +132,8 @@ pub(super) fn simulate(
     let name = &find(&scopes, scope)?.name;
     files::prepare(console.directory)?;
     let run = with_progress(console, name, 1, 1, |progress| catalogue.simulate(name, options, progress));
-    let (report, violations) = write(catalogue, console, run)?;
+    let (report, mut violations) = write(catalogue, console, run)?;
+    paths::save(catalogue, &mut violations, None, console.directory)?;
     if !violations.is_empty() {
         console.say(&violations::text(&violations));
     }

@@ -1,40 +1,44 @@
 //! The command `check run`, which checks a scope that is not in the catalogue.
 
 use super::arguments::{CheckArguments, CustomScopeArguments};
+use super::bounds::{self, Setting};
 use super::catalogue::Catalogue;
 use super::console::Console;
-use super::{Bounds, Events, Rejoin, check, explore};
+use super::subject::{ScopeOptions, Subject};
+use super::{Bounds, Events, Rejoin, check, explore, paths};
 use crate::report::OWN;
-use crate::scopes::Scope;
 
-const DEFAULT_BOUNDS: &str =
-    "All bounds have their defaults, so heartbeats are never delivered; `run --help` lists the bounds.";
-const HEARTBEATS_DELIVERED: &str =
-    "With these bounds, heartbeats are delivered. That adds many states; --lose heartbeats avoids it.";
-
+/// `settings` are the options of the command line that choose the scope. They override those of
+/// the file.
 pub(super) fn run(
     catalogue: &dyn Catalogue,
     given: CustomScopeArguments,
+    settings: Vec<Setting>,
     console: &mut Console<'_>,
 ) -> Result<u8, String> {
-    let CustomScopeArguments { mut bounds, events, address, threads, seconds, memory_mib, property, json, .. } = given;
-    let is_plain = events == Events::default();
-    // With heartbeats, the default bounds take minutes, which is too long for a first try.
-    let is_default = is_plain && are_defaults(&bounds);
-    if is_default {
-        bounds.lose = Some("heartbeats".into());
-    }
-    let own = catalogue.own_with(&bounds, &events)?;
-    if let Some(property) = property.as_ref().filter(|_| !given.explore)
-        && !checks_property(&*own, OWN, property)
-        && let Some(remedy) = remedy(catalogue, &bounds, &events, property)
+    let CustomScopeArguments { address, threads, seconds, memory_mib, property, json, .. } = given;
+    let file = given.file.as_deref().map(bounds::read).transpose()?.unwrap_or_default();
+    let mut all = bounds::settings(&file.header)?;
+    all.retain(|(name, _)| settings.iter().all(|(other, _)| other != name));
+    all.extend(settings);
+    let subject = Subject::new(catalogue, &all, &[file.script, file.steps].concat())?;
+    let ScopeOptions { scope, bounds, events } = &subject.options;
+    let own = subject.catalogue();
+    if let Some(property) = property.as_ref().filter(|_| !given.explore && scope.is_none())
+        && !checks_property(own, OWN, property)
+        && let Some(remedy) = remedy(catalogue, bounds, events, property)
     {
         return Err(format!("a scope with these bounds does not check `{property}`: {remedy}"));
     }
-    if is_default {
-        let _ = writeln!(console.err, "{DEFAULT_BOUNDS}");
-    } else if is_plain && bounds.lose.as_deref().is_none_or(|lose| lose == "none") {
-        let _ = writeln!(console.err, "{HEARTBEATS_DELIVERED}");
+    let question = match (given.find, given.never) {
+        (Some(expression), _) => Some(paths::Question { expression, is_wanted: true }),
+        (_, never) => never.map(|expression| paths::Question { expression, is_wanted: false }),
+    };
+    if let Some(question) = &question {
+        crate::question::Question::parse(&question.expression)?;
+    }
+    if let Some(note) = subject.note {
+        let _ = writeln!(console.err, "{note}");
     }
     let is_unchecked = events.rejoin == Some(Rejoin::Unchecked);
     // This scope violates agreement on purpose. Print its description, which a counterexample
@@ -43,23 +47,27 @@ pub(super) fn run(
         let _ = writeln!(console.err, "{}", scope.description);
     }
     if given.explore {
-        return explore::explore(&*own, OWN, &address, console);
+        return explore::explore(&subject, "", &address, console);
+    }
+    if let Some(question) = question {
+        return paths::ask(&subject, &question, check::limits_of_larger_scope(seconds, memory_mib), console);
     }
     // Check only agreement: losing the disk violates other properties at once, and those violations
     // would hide the later one.
     let property = property.or_else(|| is_unchecked.then(|| "agreement".into()));
-    let scopes = vec![OWN.to_owned()];
-    let shown = CheckArguments { table: given.table, is_other_machine: !catalogue.is_recorded(), ..Default::default() };
-    let arguments = CheckArguments { scopes, threads, seconds, memory_mib, property, json, ..shown };
-    check::run(&*own, &arguments, console)
-}
-
-/// Whether `bounds` describe the same scope as no bounds at all. `--lose` has no fixed default, so
-/// any value of it is a choice.
-fn are_defaults(bounds: &Bounds) -> bool {
-    // The description of a scope shows every bound that differs from its default.
-    let describe = |bounds: &Bounds| Scope::own(bounds).map(|scope| scope.bounds());
-    bounds.lose.is_none() && describe(bounds) == describe(&Bounds::default())
+    let arguments = CheckArguments {
+        scopes: vec![subject.name.clone()],
+        table: given.table,
+        is_other_machine: !catalogue.is_recorded(),
+        header: Some(subject.header.clone()),
+        threads,
+        seconds,
+        memory_mib,
+        property,
+        json,
+        ..Default::default()
+    };
+    check::run(own, &arguments, console)
 }
 
 fn checks_property(catalogue: &dyn Catalogue, scope: &str, property: &str) -> bool {

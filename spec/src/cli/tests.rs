@@ -12,6 +12,7 @@ use std::{
 };
 
 mod own_bounds;
+mod questions;
 mod verdict;
 
 /// Three scopes in which everything holds, unless a test says otherwise.
@@ -89,7 +90,7 @@ impl Catalogue for Fake {
         if !self.cannot_begin { Ok(()) } else { Err("beginning: client 3 has no request in flight".into()) }
     }
 
-    fn explore(&self, _: &str, _: SocketAddr) -> Result<(), String> {
+    fn explore(&self, _: &str, _: SocketAddr, _: &super::catalogue::Site<'_>) -> Result<(), String> {
         Ok(())
     }
 

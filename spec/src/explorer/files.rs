@@ -29,7 +29,7 @@ pub(crate) fn write_folded<M: Specified>(
     // Match the steps from the end, because the page's data begins with the steps of the script.
     let mut moments = data.iter().filter(|_| !is_exact).filter_map(|data| data["moments"].as_array()).flatten();
     for step in example.steps.iter_mut().rev() {
-        let labels = step.sends.iter_mut().map(|(_, label)| label);
+        let labels = step.sends.iter_mut().map(|(_, label, _)| label);
         let texts = labels.chain([&mut step.what]).chain(&mut step.changes).chain(&mut step.broke);
         texts.for_each(|text| *text = words.with_letters(text, true));
         if let Some(Ok(short)) = moments.next_back().map(|moment| serde_json::from_value(moment["step"].clone())) {

@@ -9,6 +9,8 @@
 //!
 //! - `walk.rs` converts a path into the data that the page shows. For each state, these are each
 //!   node's log, the messages in flight, the possible next steps, and the rules.
+//! - `choices.rs` lists the next steps, and says why others are not offered.
+//! - `search.rs` finds the state that an expression describes, and draws the graph of states.
 //! - `script.rs` builds the same data for the script that sets up a scope, but without the messages
 //!   in flight. `moment.rs` has the code that both use.
 //! - `vocabulary.rs` has the short words for values and messages, and `properties.rs` a sentence
@@ -18,18 +20,22 @@
 //! - `stepwise.rs` makes the page's data for the models that the engine does not run: `original.rs`
 //!   and `identity/`.
 //! - `files.rs` saves a counterexample's page and its sequence diagram.
+//! - `mermaid.rs` writes a path as a Mermaid diagram.
 //! - `server.rs` answers the browser.
 //! - `page/` has the page, its styles and its scripts, and the gallery's index. They need no build
 //!   step.
 
+pub(crate) mod choices;
 pub(crate) mod coarse;
 pub(crate) mod files;
 mod identity;
 mod level_2;
+mod mermaid;
 mod moment;
 pub(crate) mod original;
 pub(crate) mod properties;
 mod script;
+mod search;
 pub(crate) mod server;
 pub(crate) mod source;
 pub(crate) mod stateright_page;
@@ -57,7 +63,6 @@ use paxos_rules::scopes::story;
 use serde_json::Value;
 use stateright::Model;
 use stateright_page::BesideStateright;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The page. In the file of a counterexample, the steps replace `DATA`.
@@ -75,9 +80,9 @@ pub(crate) fn system<M: Specified>(scope: &ScopeOf<M>) -> Result<SystemOf<M>, St
     Ok(scope.system(variation).map_err(|broken| broken.why())?.past_violations())
 }
 
-/// Serves the states of `scope` to a browser, until the process ends. The error is one line.
-pub fn serve<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>, address: SocketAddr) -> Result<(), String> {
-    server::serve_source(&both_pages(scope, system), address)
+/// The page's `about.questions`: what an expression can name.
+pub(crate) fn about_questions() -> Value {
+    serde_json::json!({"help": crate::question::fields::describe_fields()})
 }
 
 /// Returns the source for both our page and stateright's. The clones of `system` share one checker,

@@ -125,7 +125,7 @@ pub(super) fn add_step<'a, M: Specified>(
         *label = words.message(node.into(), msg);
         step.what = format!("{dst} receives {label} from {src}");
     }
-    for ((_, label), (dst, message)) in step.sends.iter_mut().zip(sends) {
+    for ((_, label, _), (dst, message)) in step.sends.iter_mut().zip(sends) {
         *label = words.message(dst, message);
     }
     step.changes = exact.changes.iter().map(|change| words.shorten(change)).collect();

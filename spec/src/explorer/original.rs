@@ -79,7 +79,7 @@ impl OriginalState {
             what,
             kind,
             changes,
-            sends: sends.into_iter().map(|(dst, label)| (node_name(dst), label)).collect(),
+            sends: sends.into_iter().map(|(dst, label)| (node_name(dst), label, None)).collect(),
             broke: departure.into_iter().chain(disagreement.map(|why| format!("{AGREEMENT}: {why}"))).collect(),
         };
         Some(OriginalState { run, by: Some((step, lesson)) })

@@ -7,8 +7,8 @@ use serde_json::Value;
 /// What the property `name` demands, in one sentence. `None` if there is no such property.
 pub(crate) fn meaning(name: &str) -> Option<&'static str> {
     Some(match name {
-        "agreement" => "At most one value is chosen in each slot, by the votes of a majority in one ballot.",
-        "decided-is-chosen" => "A node treats a value as decided only if a majority really has voted for it.",
+        "agreement" => "No two nodes decide different values in a slot, and at most one value is chosen there.",
+        "decided-is-chosen" => "A node treats a value as decided only if a quorum really has voted for it.",
         "validity" => "Only a value that somebody asked for is decided.",
         "promises-kept" => "An acceptor stores each promise and vote before it reports them, and never takes it back.",
         "one-value-a-ballot" => "In each slot, all votes of one ballot are for the same value.",

@@ -5,6 +5,9 @@
 
 use super::source::Source;
 use super::stateright_page::{REQUEST_TIMEOUT, StaterightServer};
+use crate::path_file;
+use crate::question::{Sought, limits_in_explorer};
+use parking_lot::Mutex;
 use paxos_rules::scopes::space::Ui;
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -18,27 +21,24 @@ const WORKERS: usize = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 pub(super) const HTML: &str = "text/html; charset=utf-8";
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// Held during a search, so that concurrent requests together stay within its limit of memory.
+pub(crate) static SEARCHING: Mutex<()> = Mutex::new(());
 
 /// The answer to a request.
 #[derive(Debug)]
 pub(crate) enum Answer {
     Page(String),
     Data(Value),
-    /// A response of stateright's server, which is forwarded to the browser.
-    Proxied {
+    /// A response of stateright's server, or a file to save.
+    Other {
         status: u16,
         content_type: &'static str,
         body: String,
     },
     /// An HTTP error status, with a one-line reason.
     Failure(u16, String),
-}
-
-/// Serves both pages of `source` until the process ends. The error is one line.
-pub(crate) fn serve_source(source: &dyn Source, address: SocketAddr) -> Result<(), String> {
-    let listener = TcpListener::bind(address).map_err(|error| error.to_string())?;
-    let ui = source.ui().ok_or("this scope has no stateright model")?;
-    serve_beside(listener, ui, |path, query| answer_walk_request(source, path, query, |data| data))
 }
 
 /// Answers a request for the Explorer's page of `source` or for its data. `amend` may add to the
@@ -49,19 +49,46 @@ pub(crate) fn answer_walk_request(
     query: &str,
     amend: impl Fn(Value) -> Value,
 ) -> Option<Answer> {
-    Some(match path {
-        "walk" => Answer::Page(super::PAGE.into()),
-        "walk/data" => Answer::Data(amend(source.along(&parameter(query, "steps")))),
-        "walk/witness" => {
-            let found = source.witness(&parameter(query, "name"));
-            Answer::Data(found.map_or_else(|error| json!({"error": error}), |steps| json!({"steps": steps})))
+    let steps = parameter(query, "steps");
+    let questions =
+        || source.questions().ok_or("Only scopes with single messages between replicas take expressions.".to_owned());
+    let found = match path {
+        "walk" => return Some(Answer::Page(super::PAGE.into())),
+        "walk/data" => return Some(Answer::Data(amend(source.along(&steps)))),
+        "walk/save" => return save(amend(source.along(&steps)), &parameter(query, "format")),
+        "walk/witness" => source.witness(&parameter(query, "name")).map(|steps| json!({"steps": steps})),
+        "walk/find" => {
+            let _alone = SEARCHING.lock();
+            let sought =
+                questions().and_then(|it| it.find(&steps, &parameter(query, "expression"), limits_in_explorer()));
+            sought.and_then(Sought::into_path).map(|steps| json!({"steps": steps}))
+        }
+        "walk/graph" => questions().and_then(|it| it.graph(&steps, &parameter(query, "fields"))),
+        _ => return None,
+    };
+    Some(Answer::Data(found.unwrap_or_else(|error| json!({"error": error}))))
+}
+
+/// The path whose data is `data`, as a file of this `format`.
+fn save(mut data: Value, format: &str) -> Option<Answer> {
+    let (content_type, body) = match format {
+        "path" => (TEXT, path_file::text(&data)),
+        "mermaid" => (TEXT, super::mermaid::diagram(&data)),
+        "html" => {
+            // These links need the server, and a story's texts are about the story's own path.
+            for field in ["gallery", "stateright", "own"] {
+                data["about"][field].take();
+            }
+            data["story"].take();
+            (HTML, super::page_with(&data))
         }
         _ => return None,
-    })
+    };
+    Some(Answer::Other { status: 200, content_type, body })
 }
 
 /// The decoded value of a parameter of `query`; empty if there is none.
-fn parameter(query: &str, name: &str) -> String {
+pub(crate) fn parameter(query: &str, name: &str) -> String {
     let value = query.split('&').find_map(|part| part.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default();
     decode(&value.replace('+', " "))
 }
@@ -101,8 +128,8 @@ pub(crate) fn serve(listener: TcpListener, answer: impl Fn(&Method, &str) -> Ans
         let (status, kind, body) = match answer(request.method(), request.url()) {
             Answer::Page(page) => (200, HTML, page),
             Answer::Data(data) => (200, "application/json", data.to_string()),
-            Answer::Proxied { status, content_type, body } => (status, content_type, body),
-            Answer::Failure(status, why) => (status, "text/plain; charset=utf-8", why + "\n"),
+            Answer::Other { status, content_type, body } => (status, content_type, body),
+            Answer::Failure(status, why) => (status, TEXT, why + "\n"),
         };
         let kind = Header::from_bytes("Content-Type", kind).expect("it is plain text");
         // An error means that the browser has gone.

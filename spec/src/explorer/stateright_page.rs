@@ -8,7 +8,7 @@
 #![allow(clippy::disallowed_types, reason = "a browser has sockets")]
 
 use super::server::{Answer, HTML, connect_while};
-use super::source::Source;
+use super::source::{Questions, Source};
 use crate::engine::now;
 use paxos_rules::scopes::space::Ui;
 use serde_json::{Value, json};
@@ -47,7 +47,7 @@ impl StaterightServer {
             Some("js") => "text/javascript; charset=utf-8",
             _ => "application/json",
         };
-        Answer::Proxied { status, content_type, body }
+        Answer::Other { status, content_type, body }
     }
 
     fn ask(self, method: &Method, path: &str) -> io::Result<(u16, String)> {
@@ -80,6 +80,14 @@ impl Source for BesideStateright {
 
     fn witness(&self, name: &str) -> Result<String, String> {
         self.walk.as_ref().ok_or("Only stateright's page shows this scope.")?.witness(name)
+    }
+
+    fn choices(&self, steps: &str) -> Value {
+        self.walk.as_ref().map(|walk| walk.choices(steps)).unwrap_or_default()
+    }
+
+    fn questions(&self) -> Option<&dyn Questions> {
+        self.walk.as_ref()?.questions()
     }
 
     fn ui(&self) -> Option<Ui> {

@@ -27,7 +27,7 @@ pub(crate) struct Choice<S> {
 /// A step that is not taken, because the scope does not allow it.
 pub(super) const BEYOND_THE_BOUNDS: &str = "beyond the bounds";
 /// A step that is not taken, because nothing would happen.
-pub(super) const NO_EFFECT: &str = "no effect";
+pub(crate) const NO_EFFECT: &str = "no effect";
 
 /// A model whose paths all end, within the bounds of its scope.
 pub(crate) trait Stepwise: Send + Sync {

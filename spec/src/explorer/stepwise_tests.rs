@@ -62,7 +62,7 @@ fn a_counterexample_of_the_original_has_lanes_arrows_and_a_page() {
     let mut arrows = 0;
     for (index, step) in example.steps.iter().enumerate() {
         let StepKind::Deliver { src, dst, label } = &step.kind else { continue };
-        let sent = (dst.clone(), label.clone());
+        let sent = (dst.clone(), label.clone(), None);
         assert!(example.steps[..index].iter().any(|by| by.actor == *src && by.sends.contains(&sent)), "{step:?}");
         arrows += 1;
     }

@@ -138,7 +138,7 @@ impl<M: Specified> Vocabulary<M> {
     }
 
     /// Records the membership in `state`, so that later changes can be described relative to it.
-    pub(super) fn note_state(&mut self, state: &ParticipantStateOf<M>) {
+    pub(crate) fn note_state(&mut self, state: &ParticipantStateOf<M>) {
         let Some(settings) = state.replica().and_then(|state| state.executor.settings.as_ref()) else { return };
         let members = || settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect();
         self.members.entry(settings.since).or_insert_with(members);

@@ -3,45 +3,38 @@
 use super::moment::{self, ParticipantView};
 use super::properties::meanings;
 use super::script::{Script, was_exercised};
-use super::source::Source;
+use super::source::{Questions, Source};
 use super::stepwise::{find_linked_choice, stale_link_message};
 use super::vocabulary::Vocabulary;
 use super::witnesses::Witnesses;
-use crate::display;
-use crate::engine::{self, Action, Cost, Ghost, State, StepRecord, StepView};
+use crate::engine::{self, Action, State, StepRecord};
 use crate::gallery::narrator;
-use crate::properties::audit::AuditOf;
 use crate::properties::effect::{Effect, digest};
-use crate::properties::participants::{MsgOf, ParticipantOf};
+use crate::properties::participants::ParticipantOf;
 use crate::properties::specified::Specified;
 use crate::properties::step_checker::Rule;
 use crate::report::{Counterexample, StoryStep};
 use crate::scopes::oracle::Oracle;
 use crate::scopes::{ScopeOf, SystemOf, story};
 use paxos_consensus::kv::Kv;
-use paxos_consensus::replica::Timer;
-use paxos_consensus::trace::{Input, step};
 use serde_json::{Value, json};
 use stateright::Model;
-use stateright::actor::Command;
 
 /// The maximum number of steps in a path. The page would not show more.
 const STEPS_MAX: usize = 2000;
 
 /// Walks through the states of one scope.
 pub struct Walk<M: Specified = Kv> {
-    /// Boxed, like `script`, so that `Walk` is `Unpin` for every state machine. The released API
-    /// promises that.
-    scope: Box<ScopeOf<M>>,
-    system: SystemOf<M>,
+    pub(super) scope: ScopeOf<M>,
+    pub(super) system: SystemOf<M>,
     /// What the page shows of the scope as a whole.
     about: Value,
-    script: Box<Script<M>>,
+    pub(super) script: Script<M>,
     witnesses: Witnesses,
 }
 
 /// A checksum of a step's name, by which a link recognises the step.
-fn checksum(name: &str) -> String {
+pub(super) fn checksum(name: &str) -> String {
     format!("{:04x}", digest(&name) as u16)
 }
 
@@ -56,13 +49,14 @@ impl<M: Specified> Walk<M> {
     /// Walks through `scope`, which is explored as `system`.
     pub fn new(scope: &ScopeOf<M>, system: SystemOf<M>) -> Walk<M> {
         let names = system.violations_named();
-        let script = Box::new(Script::of(scope, &names));
+        let script = Script::of(scope, &names);
         let nodes = (0..system.interner().actors().len()).map(|node| system.who(node)).collect();
         let mut about = moment::about(scope, &script.words, nodes);
         about["scripted"] = script.moments.len().saturating_sub(1).into();
         about["properties"] = meanings(names);
         about["witnesses"] = Witnesses::listed(scope);
-        Walk { scope: Box::new(scope.clone()), system, about, script, witnesses: Witnesses::default() }
+        about["questions"] = super::about_questions();
+        Walk { scope: scope.clone(), system, about, script, witnesses: Witnesses::default() }
     }
 
     /// Follows the path encoded in an Explorer URL, and returns the page's data for it.
@@ -94,7 +88,7 @@ impl<M: Specified> Walk<M> {
 
     /// Returns the actions that `steps` selects. If one is not possible, stops there and also
     /// returns an error message.
-    fn follow(&self, steps: &str) -> (Vec<Action>, Option<String>) {
+    pub(super) fn follow(&self, steps: &str) -> (Vec<Action>, Option<String>) {
         let mut state = self.system.start().clone();
         let mut path = Vec::new();
         for (number, step) in (1..).zip(steps.split('/').filter(|step| !step.is_empty()).take(STEPS_MAX)) {
@@ -110,7 +104,7 @@ impl<M: Specified> Walk<M> {
         (path, None)
     }
 
-    fn possible(&self, state: &State) -> Vec<Action> {
+    pub(super) fn possible(&self, state: &State) -> Vec<Action> {
         let mut possible = Vec::new();
         self.system.actions(state, &mut possible);
         possible
@@ -122,16 +116,28 @@ impl<M: Specified> Walk<M> {
         format!("{}.{}", place.unwrap_or_default(), checksum(&self.system.name(action)))
     }
 
+    /// The links of the steps of `path`, as [`Self::along`] takes them.
+    pub(super) fn links(&self, path: &[Action]) -> String {
+        let states = engine::walk(&self.system, path);
+        states.iter().zip(path).map(|(state, action)| self.link(state, action)).collect::<Vec<_>>().join("/")
+    }
+
+    /// The names of values and memberships on a path with these steps.
+    fn words_after(&self, records: &[StepRecord<ParticipantOf<M>>]) -> Vocabulary<M> {
+        let mut words = self.script.words.clone();
+        records.iter().for_each(|record| words.note_state(&record.after.state));
+        words
+    }
+
     /// The data of a path.
     fn data(&self, path: &[Action], lost: Option<&str>) -> Value {
         let states = engine::walk(&self.system, path);
         let records = engine::replay(&self.system, path);
-        let mut words = self.script.words.clone();
-        records.iter().for_each(|record| words.note_state(&record.after.state));
+        let words = self.words_after(&records);
 
         let mut moments = self.script.moments.clone();
         let mut asked = self.script.asked;
-        let mut first = self.moment(&states[0], &[], asked, &words);
+        let mut first = self.moment(&states[0], &[], &[], asked, &words);
         // The script's last state is the first of the search, which knows what can happen in it.
         if let Some(mut last) = moments.pop().filter(|_| !moments.is_empty()) {
             first["step"] = last["step"].take();
@@ -144,8 +150,8 @@ impl<M: Specified> Walk<M> {
         }
         for (before, (record, exact)) in records.iter().zip(story::steps(&self.system, path)).enumerate() {
             asked |= exercised_by(record);
-            let mut moment = self.moment(&states[before + 1], &path[..=before], asked, &words);
-            let sends = record.sends.iter().filter(|(.., is_new)| *is_new).map(|(dst, message, _)| (*dst, message));
+            let mut moment = self.moment(&states[before + 1], &path[..=before], &records[..=before], asked, &words);
+            let sends = record.sends.iter().map(|(dst, message, _)| (*dst, message));
             moment::add_step(&mut moment, &words, &exact, record.node, &record.input, sends);
             let chosen = |state| &self.system.view(state).record().chosen;
             let narrated = narrator::NarratedStep {
@@ -169,42 +175,15 @@ impl<M: Specified> Walk<M> {
 
     /// One state: the nodes, the messages in flight, what can happen, and the rules. `asked` has a
     /// bit for each rule that has applied to a step of the script or of `path`.
-    fn moment(&self, state: &State, path: &[Action], asked: u32, words: &Vocabulary<M>) -> Value {
+    fn moment(
+        &self,
+        state: &State,
+        path: &[Action],
+        records: &[StepRecord<ParticipantOf<M>>],
+        asked: u32,
+        words: &Vocabulary<M>,
+    ) -> Value {
         let view = self.system.view(state);
-        // The actions list the messages in order, and then the timers in order. Variants with
-        // different measurements come last.
-        let timers = || view.locals().flat_map(|local| &local.timers);
-        let actions = self.possible(state);
-        let actions = actions.iter().enumerate().map(|(place, action)| {
-            let name = self.system.name(action);
-            let label = name.split_once(": ").map_or(name.as_str(), |(_, label)| label);
-            let plain = actions.iter().position(|other| *other == action.plain()).unwrap_or(place);
-            let (mut shown, node, input) = match *action {
-                Action::Deliver(_) => {
-                    let Some(message) = view.messages().nth(plain) else { return Value::Null };
-                    let src = usize::from(message.src);
-                    let dst = usize::from(message.dst);
-                    let measured = self.system.interner().ghost().describe_variant(dst, action.variant());
-                    let label = words.message(message.dst, &message.msg) + &measured;
-                    let detail = display::message::<AuditOf<M>>(&message.msg);
-                    let input = Input::Deliver { src: message.src, msg: message.msg.clone() };
-                    (json!({"src": src, "dst": dst, "label": label, "detail": detail}), dst, input)
-                }
-                Action::Timeout(node, _) => {
-                    let Some(timer) = timers().nth(plain - state.messages()) else { return Value::Null };
-                    (json!({"node": node, "label": label}), node as usize, Input::Timeout(timer.clone()))
-                }
-                Action::Restart(node) => (json!({"node": node, "label": label}), node as usize, Input::Start),
-            };
-            let does = self.system.next_state(state, *action).is_some();
-            shown["link"] = format!("{place}.{}", checksum(&name)).into();
-            shown["does"] = does.into();
-            if !does {
-                let is_beyond = self.is_beyond_bounds(state, node, &input);
-                shown["idle"] = if is_beyond { "beyond the bounds" } else { "no effect" }.into();
-            }
-            shown
-        });
         let violated = self.system.violated(state);
         let rules = self.system.violations_named().into_iter().map(|name| {
             let why = violated.contains(&name).then(|| story::why(&self.system, path, name));
@@ -219,44 +198,9 @@ impl<M: Specified> Walk<M> {
         });
         let mut moment =
             moment::state(&self.scope, words, &parties.collect::<Vec<ParticipantView<'_, M>>>(), view.record());
-        moment["actions"] = actions.collect();
+        moment["actions"] = self.actions(state, records, words);
         moment["rules"] = rules.collect();
         moment
-    }
-
-    /// Returns whether the engine skips a step because the step exceeds the scope's bounds. The
-    /// only other reason to skip a step is that it changes nothing. This calls the same cost
-    /// function as the engine.
-    fn is_beyond_bounds(&self, state: &State, node: usize, input: &Input<MsgOf<M>, Timer>) -> bool {
-        // The engine marks a state beyond the bounds with a bit that belongs to no rule. Such a
-        // state has no successors.
-        if self.system.rules().iter().fold(state.broken(), |bits, rule| bits & !rule.bit) != 0 {
-            return true;
-        }
-        let interner = self.system.interner();
-        let before = self.system.view(state).local(node);
-        let taken = step(&interner.actors()[node], node.into(), Some(&before.state), &before.stored, input);
-        let mut sends = Vec::new();
-        let mut stored = before.stored.clone();
-        for output in &taken.outputs {
-            match output {
-                Command::Send(dst, message) => sends.push((*dst, message)),
-                Command::Save(saved) => stored = Some(saved.clone()),
-                Command::SetTimer(..) | Command::CancelTimer(_) | Command::ChooseRandom(..) => {}
-            }
-        }
-        let view = StepView {
-            node,
-            input,
-            before: &before.state,
-            stored_before: &before.stored,
-            after: taken.state.as_ref().unwrap_or(&before.state),
-            stored_after: &stored,
-            sends: &sends,
-            restart: *input == Input::Start,
-            first: false,
-        };
-        interner.ghost().cost(&view) != Cost::Free
     }
 }
 
@@ -270,7 +214,16 @@ impl<M: Specified> Source for Walk<M> {
         let (path, None) = self.follow(&places.join("/")) else {
             return Err("The path that the search found cannot be taken in this Explorer.".into());
         };
-        let states = engine::walk(&self.system, &path);
-        Ok(states.iter().zip(&path).map(|(state, action)| self.link(state, action)).collect::<Vec<_>>().join("/"))
+        Ok(self.links(&path))
+    }
+
+    fn choices(&self, steps: &str) -> Value {
+        let (path, _) = self.follow(steps);
+        let records = engine::replay(&self.system, &path);
+        self.actions(&engine::walk(&self.system, &path)[path.len()], &records, &self.words_after(&records))
+    }
+
+    fn questions(&self) -> Option<&dyn Questions> {
+        Some(self)
     }
 }

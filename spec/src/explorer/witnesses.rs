@@ -2,6 +2,7 @@
 //! situation that the scope must reach.
 
 use super::properties::event;
+use super::server::SEARCHING;
 use crate::engine::{self, Limits, Stop};
 use crate::properties::participants::{ClientOf, WantOf};
 use crate::properties::specified::Specified;
@@ -19,9 +20,6 @@ use std::time::Duration;
 const TIME_MAX: Duration = Duration::from_secs(30);
 /// How much memory one search may add to that of the process, in MiB.
 const MEMORY_MAX: u64 = 1024;
-
-/// Held during a search, so that concurrent requests together stay within the memory limit.
-static SEARCHING: Mutex<()> = Mutex::new(());
 
 /// The index of each action of a path among those that are possible in its state.
 type Path = Vec<usize>;

@@ -8,14 +8,14 @@
 //! releases, and the filter is needed only in the schedules of the property `progress`. A reader
 //! who fires that timer sees the fixed replica.
 
-use super::search::StateView;
 use super::story_walk::linked_moments;
 use crate::engine;
 use crate::explorer::properties::meaning;
-use crate::explorer::source::Source;
+use crate::explorer::source::{Questions, Source};
 use crate::properties::audit::AuditOf;
-use crate::properties::participants::Msg;
+use crate::properties::participants::{Msg, Participant};
 use crate::properties::progress::{self, Frozen, Links, Memo};
+use crate::scopes::oracle::Oracle;
 use crate::scopes::{Scope, SystemOf};
 use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::message::Message;
@@ -24,7 +24,6 @@ use paxos_consensus::trace::Input;
 use paxos_rules::collections::collect;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// The property that the bug violates.
 pub(super) const PROGRESS: &str = "progress";
@@ -47,13 +46,13 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Moves the progress check out of `scope`, which would otherwise run it on the fixed replicas.
-    pub(super) fn take(scope: &mut Scope) -> Arc<Progress> {
+    pub(super) fn take(scope: &mut Scope) -> Progress {
         let memo = Memo::ignoring(scope.nodes(), is_out_of_turn);
-        Arc::new(Progress { memo, links: std::mem::take(&mut scope.progress) })
+        Progress { memo, links: std::mem::take(&mut scope.progress) }
     }
 
     /// Why the cluster would never recover from this state; `None` if it would.
-    pub(super) fn violation(&self, seen: &StateView<'_>) -> Option<String> {
+    pub(super) fn violation(&self, seen: &engine::View<'_, Participant, Oracle>) -> Option<String> {
         let frozen = seen.locals().filter_map(|local| {
             Some((local.node.into(), Frozen::new(&self.memo, local.state.replica()?.clone(), local.timers.clone())))
         });
@@ -70,7 +69,7 @@ impl Progress {
 pub(super) struct UnfixedScope {
     pub(super) model: Box<dyn Source>,
     pub(super) system: SystemOf<Kv>,
-    pub(super) progress: Arc<Progress>,
+    pub(super) progress: Progress,
 }
 
 fn add_rule(moment: &mut Value, rule: Value) {
@@ -103,5 +102,13 @@ impl Source for UnfixedScope {
 
     fn witness(&self, name: &str) -> Result<String, String> {
         self.model.witness(name)
+    }
+
+    fn choices(&self, steps: &str) -> Value {
+        self.model.choices(steps)
+    }
+
+    fn questions(&self) -> Option<&dyn Questions> {
+        self.model.questions()
     }
 }

@@ -1,9 +1,9 @@
 //! The gallery: stories for a reader who is new to Paxos, and an index of all scopes.
 //!
-//! No step of a story is stored. The checker finds the path when the story is opened, so a story
-//! shows what the replica does today, or fails its test.
+//! A story's file has only the inputs of its steps. The replica takes them when the story is
+//! opened, so a story shows what the replica does today, or fails its test.
 //!
-//! - `stories.rs` has the texts, the scopes and the goals, and `search.rs` finds the paths.
+//! - `stories.rs` has the texts and the scopes.
 //! - `narrator.rs` says why a step matters, on a story's path and off it.
 //! - `lost_chunk.rs` puts a fixed bug back, for the story about it.
 //! - `story_walk.rs` adds a story to the data of the Explorer's page.
@@ -12,10 +12,12 @@
 mod files;
 mod lost_chunk;
 pub(crate) mod narrator;
-mod search;
 mod server;
 mod stories;
 mod story_walk;
+
+pub use server::Site;
+pub(crate) use stories::story_scopes;
 
 use crate::cli::Catalogue;
 use crate::explorer::stateright_page::StaterightServer;
@@ -143,18 +145,24 @@ impl<'a> Gallery<'a> {
 
     /// The scope `name`, which must be among [`Self::scopes`]. The error is one line.
     fn scope(&self, name: &str) -> Result<Arc<dyn Source>, String> {
+        self.cached(name, &|| {
+            let built = self.catalogue.begin(name).and_then(|()| self.catalogue.source(name));
+            built.map_err(|why| format!("`{name}` cannot be explored: {why}"))
+        })
+    }
+
+    /// The source that is kept under `name`, or else the one that `build` makes.
+    fn cached(
+        &self,
+        name: &str,
+        build: &dyn Fn() -> Result<Box<dyn Source>, String>,
+    ) -> Result<Arc<dyn Source>, String> {
         if let Some((source, _)) = self.shown.lock().get(name) {
             return Ok(Arc::clone(source));
         }
         let open = || self.open.lock();
         let known = open().iter().find(|(other, _)| other == name).map(|(_, source)| Arc::clone(source));
-        let source = match known {
-            Some(source) => source,
-            None => {
-                let built = self.catalogue.begin(name).and_then(|()| self.catalogue.source(name));
-                built.map_err(|why| format!("`{name}` cannot be explored: {why}"))?.into()
-            }
-        };
+        let source = known.map_or_else(|| build().map(Arc::from), Ok)?;
         let mut open = open();
         open.retain(|(other, _)| other != name);
         open.push_back((name.into(), Arc::clone(&source)));
@@ -217,9 +225,12 @@ pub(crate) fn has_walk(name: &str) -> bool {
     standalone::find(name).is_none() && name != "machine-laws"
 }
 
-/// Adds a link to the gallery's index to a page's `data`.
+/// Adds a link to the gallery's index, and the form for other bounds, to a page's `data`.
 fn with_gallery_link(mut data: Value, layout: Layout) -> Value {
     data["about"]["gallery"] = layout.beside(None).into();
+    if layout == Layout::Served {
+        data["about"]["own"] = server::form(&layout.beside(None));
+    }
     data
 }
 

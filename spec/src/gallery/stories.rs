@@ -1,20 +1,17 @@
-//! The stories: for each its texts, its scope, and the goals that its path must reach in turn.
+//! The stories: for each its texts and its scope. Its path is a file in `spec/stories/`.
 //!
 //! The bounds of a scope are wider than its story needs, so that the reader can leave the path.
 
-use super::search::{Goal, StateView, until};
 use crate::catalogues::own::{item, members::ask_for_change, source};
-use crate::properties::audit::{AuditOf, Tagged};
-use crate::properties::participants::{Client, ParticipantState, Want};
+use crate::properties::audit::Tagged;
+use crate::properties::participants::{Client, Want};
 use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers, catalogue};
-use paxos_consensus::kv::{Command, Kv, Put, Query};
-use paxos_consensus::replica::ballot::Slot;
-use paxos_consensus::replica::client_requests::ReadStage;
+use paxos_consensus::kv::{Command, Put, Query};
 use paxos_consensus::replica::configuration::Role as MemberRole;
 use paxos_consensus::replica::message::{Act, OperationId, SessionId};
-use paxos_consensus::replica::{Options, Role, State, Timer};
+use paxos_consensus::replica::{Options, Timer};
 use stateright::actor::Id;
 
 /// A path through a model that makes one point.
@@ -23,6 +20,8 @@ pub(super) struct Story {
     pub(super) is_plain: bool,
     /// Its name in addresses and files.
     pub(super) name: &'static str,
+    /// The name by which a path file names its scope.
+    pub(super) scope_name: &'static str,
     pub(super) title: &'static str,
     /// Its line in the index.
     pub(super) summary: &'static str,
@@ -31,31 +30,25 @@ pub(super) struct Story {
     /// The point, after the last step.
     pub(super) moral: &'static str,
     pub(super) plot: Plot,
+    /// The text of its path file.
+    pub(super) path: &'static str,
 }
 
-/// Where the path of a story comes from.
+/// The model in which a story plays.
 pub(super) enum Plot {
-    /// A scope of replicas, which is given the story's name and summary, and the goals in it.
-    Goals(fn(Scope) -> (Scope, Vec<Goal>)),
-    /// The shortest counterexample to `agreement` in this scope of the Go original.
-    Original(&'static str),
-    /// Like `Goals`, with the bug of `lost_chunk.rs`. The path continues until `progress` is
-    /// violated, and the string is the sentence for that step. The sequels then show that the
-    /// cluster is stuck.
-    LostChunk(fn(Scope) -> (Scope, Vec<Goal>), &'static str, &'static [Sequel]),
-}
-
-/// A step that leads to no new goal: its node, how its label begins, and its sentence.
-pub(super) struct Sequel {
-    pub(super) node: usize,
-    pub(super) label: &'static str,
-    pub(super) say: &'static str,
+    /// A scope of replicas, made from [`Story::base`].
+    Replicas(fn(Scope) -> Scope),
+    /// A scope of the Go original.
+    Original,
+    /// Like `Replicas`, with the bug of `lost_chunk.rs`.
+    LostChunk(fn(Scope) -> Scope),
 }
 
 /// Every story, in the order of reading.
 pub(super) const STORIES: &[Story] = &[
     Story {
         name: "chosen",
+        scope_name: "story-chosen",
         is_plain: true,
         title: "A value is chosen",
         summary: "One leader, no faults: the two phases of Paxos, from the first promise to the decision.",
@@ -65,10 +58,12 @@ pub(super) const STORIES: &[Story] = &[
         moral: "A value is chosen once a majority has voted for it in one ballot; all that follows only spreads \
                 the news. Node 2 took no part, and might as well have been down. The promises cover all later slots \
                 too, so the next value needs only phase 2: that is Multi-Paxos.",
-        plot: Plot::Goals(chosen),
+        plot: Plot::Replicas(chosen),
+        path: include_str!("../../stories/chosen.path"),
     },
     Story {
         name: "duel",
+        scope_name: "story-duel",
         is_plain: true,
         title: "Two leaders duel",
         summary: "Why the second leader must propose the first one's value, although it has one of its own.",
@@ -78,10 +73,12 @@ pub(super) const STORIES: &[Story] = &[
                 would have been a second chosen value. Any two majorities share a node, so a chosen value always \
                 shows in the promises; and since a leader cannot tell a chosen value from one that merely has a vote, \
                 it adopts the vote with the highest ballot. That is rule P2c of Paxos Made Simple.",
-        plot: Plot::Goals(duel),
+        plot: Plot::Replicas(rivals),
+        path: include_str!("../../stories/duel.path"),
     },
     Story {
         name: "too-late",
+        scope_name: "story-too-late",
         is_plain: true,
         title: "The first leader is too late",
         summary: "The same duel the other way round: why a leader that hears of no vote is free to choose.",
@@ -90,10 +87,12 @@ pub(super) const STORIES: &[Story] = &[
         moral: "A promise says two things: how I have voted so far, and that I will never again vote in a lower \
                 ballot. The first half showed node 2 that A was not chosen, and the second made sure that it never \
                 would be. So a vote is not a decision: node 0's vote for A was simply replaced.",
-        plot: Plot::Goals(too_late),
+        plot: Plot::Replicas(rivals),
+        path: include_str!("../../stories/too-late.path"),
     },
     Story {
         name: "crash",
+        scope_name: "story-crash",
         is_plain: true,
         title: "The leader crashes",
         summary: "The only node that knows of a decision forgets it, and the value survives all the same.",
@@ -102,10 +101,12 @@ pub(super) const STORIES: &[Story] = &[
         moral: "A node saves each promise and each vote before it reports it to anybody, and that is enough. Who led \
                 and what was decided may be forgotten, because the next leader finds a chosen value among the votes \
                 of any majority.",
-        plot: Plot::Goals(crash),
+        plot: Plot::Replicas(crash),
+        path: include_str!("../../stories/crash.path"),
     },
     Story {
         name: "read",
+        scope_name: "story-read",
         is_plain: true,
         title: "A read must wait",
         summary: "A client writes at one node and reads at another, which has not heard of the write.",
@@ -115,10 +116,12 @@ pub(super) const STORIES: &[Story] = &[
         moral: "Had node 2 answered at once, the client would have missed its own write. A read waits for two \
                 things: a majority confirms that the leader still leads, and the node catches up with that leader's \
                 log. It needs no slot of its own, and no clock.",
-        plot: Plot::Goals(read),
+        plot: Plot::Replicas(read),
+        path: include_str!("../../stories/read.path"),
     },
     Story {
         name: "shortcuts",
+        scope_name: "story-shortcuts",
         is_plain: false,
         title: "One round trip",
         summary: "A follower answers a write and a read before its leader knows that the write is chosen.",
@@ -128,10 +131,12 @@ pub(super) const STORIES: &[Story] = &[
         moral: "Whoever knows the votes of a majority may decide, leader or not. Node 0 has still not decided A, \
                 and the client has already read it. That is why a read waits for all that the leader has proposed. \
                 Two of five voters are no majority, so there a follower takes the usual way.",
-        plot: Plot::Goals(shortcuts),
+        plot: Plot::Replicas(shortcuts),
+        path: include_str!("../../stories/shortcuts.path"),
     },
     Story {
         name: "snapshot",
+        scope_name: "story-snapshot",
         is_plain: true,
         title: "A snapshot replaces the log",
         summary: "A node returns and asks for slots that the leader has already thrown away.",
@@ -141,10 +146,12 @@ pub(super) const STORIES: &[Story] = &[
         moral: "Only decided slots go into a snapshot, so every node's snapshot of the same slots is the same, and \
                 can stand for them. Votes in undecided slots are never dropped, because a later leader may need \
                 them.",
-        plot: Plot::Goals(snapshot),
+        plot: Plot::Replicas(snapshot),
+        path: include_str!("../../stories/snapshot.path"),
     },
     Story {
         name: "members",
+        scope_name: "story-members",
         is_plain: true,
         title: "The members change",
         summary: "Node 3 takes the place of node 2 while the cluster runs, and no two majorities miss each other.",
@@ -154,10 +161,12 @@ pub(super) const STORIES: &[Story] = &[
         moral: "The change is itself a value in the log, and takes effect a fixed number of slots later. So every \
                 slot has exactly one set of voters, on which all nodes agree, and within a slot any two majorities \
                 still share a node.",
-        plot: Plot::Goals(members),
+        plot: Plot::Replicas(members),
+        path: include_str!("../../stories/members.path"),
     },
     Story {
         name: "original",
+        scope_name: "original-tie",
         is_plain: true,
         title: "The Go original chooses two values",
         summary: "The program that this store replaces bends one rule of Paxos, and the checker breaks it.",
@@ -167,10 +176,12 @@ pub(super) const STORIES: &[Story] = &[
         moral: "The second proposer learned of the chosen value and proposed its own all the same, because a mere \
                 promise looked as recent as a vote. This is the disaster that the rule of the duel prevents. Only a \
                 few orders of messages lead there, which is why the checker tries them all.",
-        plot: Plot::Original("original-tie"),
+        plot: Plot::Original,
+        path: include_str!("../../stories/original.path"),
     },
     Story {
         name: "bug",
+        scope_name: "story-bug",
         is_plain: true,
         title: "A real bug that the check found",
         summary: "In release 0.2.0, one lost message could stop a healthy majority for good.",
@@ -181,38 +192,29 @@ pub(super) const STORIES: &[Story] = &[
         moral: "One message was lost, and two healthy nodes are stuck for good. Node 1 waits for the second chunk, \
                 and node 0 keeps sending the first. No election comes, because the two still hear each other. The fix \
                 is small: a leader that gets a chunk again asks again for the next one.",
-        plot: Plot::LostChunk(
-            lost_chunk,
-            "Node 1 saves the first chunk and asks for the next, but only once, so progress hangs on one message.",
-            &[
-                Sequel {
-                    node: 1,
-                    label: "accept(2.1",
-                    say: "That request never arrives and node 2 falls silent, so node 1's own vote for A stays alone: \
-                          node 0 has decided slot 2, and never votes there again.",
-                },
-                Sequel {
-                    node: 0,
-                    label: "resend timer",
-                    say: "Time passes at node 0, which has the second chunk but sends it only when asked.",
-                },
-                Sequel {
-                    node: 0,
-                    label: "heartbeat(2.1",
-                    say: "Node 0 sees that the leader is still behind and sends the first chunk again, which node 1 \
-                          ignores (it has no effect): the last two steps can repeat for ever, and nothing is decided.",
-                },
-            ],
-        ),
+        plot: Plot::LostChunk(lost_chunk),
+        path: include_str!("../../stories/bug.path"),
     },
 ];
 
+/// The scope of each story with replicas.
+pub(crate) fn story_scopes() -> impl Iterator<Item = Scope> {
+    STORIES.iter().filter_map(Story::scope)
+}
+
 impl Story {
+    /// The story's scope, unless it is one of the Go original.
+    pub(super) fn scope(&self) -> Option<Scope> {
+        let (Plot::Replicas(plot) | Plot::LostChunk(plot)) = self.plot else { return None };
+        let scope = plot(self.base());
+        Some(if self.is_plain { scope.plain() } else { scope })
+    }
+
     /// Three voters, each of which may begin two ballots, with a few slots and two restarts.
-    pub(super) fn base(&self) -> Scope {
+    fn base(&self) -> Scope {
         let base = catalogue::find("one-slot-two-ballots").expect("it is in the catalogue");
         Scope {
-            name: self.name,
+            name: self.scope_name,
             description: self.summary,
             options: Options { window: 2, pipeline: 2, fetch_max: 4, ..base.options.clone() },
             elections: vec![2; 3],
@@ -230,16 +232,8 @@ impl Story {
     }
 }
 
-fn chosen(base: Scope) -> (Scope, Vec<Goal>) {
-    let goals = vec![
-        has_promised(1, 0),
-        leads(0),
-        has_voted(0, 0, 0),
-        has_voted(1, 0, 0),
-        has_decided(0, 1),
-        has_decided(1, 1),
-    ];
-    (Scope { clients: vec![hands_to(0, A)], ..base }, goals)
+fn chosen(base: Scope) -> Scope {
+    Scope { clients: vec![hands_to(0, A)], ..base }
 }
 
 /// Nodes 0 and 2 each have a client. A session would fill the first slots, so the clients have
@@ -249,131 +243,40 @@ fn rivals(base: Scope) -> Scope {
     Scope { clients: vec![client(A, 0), client(B, 2)], witnesses: vec![Witness::Chosen, Witness::Recovered], ..base }
 }
 
-fn duel(base: Scope) -> (Scope, Vec<Goal>) {
-    let goals = vec![
-        has_request(0),
-        has_request(2),
-        has_promised(1, 0),
-        leads(0),
-        has_voted(0, 0, 0),
-        has_voted(1, 0, 0),
-        has_promised(2, 2).saying(
-            "Node 2 has heard nothing of all this and wants slot 0 for B, so it begins the higher ballot 1.2 \
-             (phase 1a).",
-        ),
-        has_promised(1, 2),
-        leads(2),
-        has_voted(2, 0, 2),
-        has_voted(1, 0, 2).saying(
-            "Node 1 obeys the higher ballot and would have voted for B just as readily, so only node 2's restraint has \
-             kept slot 0 from getting two values.",
-        ),
-        has_proposed(2, 1).saying("B is not lost: no promise showed a vote in slot 1, so node 2 may propose B there."),
-        has_voted(2, 1, 2),
-        has_voted(1, 1, 2),
-    ];
-    (rivals(base), goals)
-}
-
-fn too_late(base: Scope) -> (Scope, Vec<Goal>) {
-    let goals = vec![
-        has_request(0),
-        has_request(2),
-        has_promised(1, 0),
-        leads(0),
-        has_voted(0, 0, 0),
-        has_promised(1, 2).saying(
-            "Node 1 promises ballot 1.2 and reports no vote, so it will refuse the proposal of A that is still on its \
-             way: A can no longer get a majority in ballot 1.0.",
-        ),
-        leads(2),
-        has_voted(2, 0, 2),
-        has_voted(1, 0, 2),
-        has_voted(0, 0, 2).saying(
-            "Node 0 meets the higher ballot, stops leading, and replaces its vote for A by one for B, which harms \
-             nobody because A was never chosen.",
-        ),
-    ];
-    (rivals(base), goals)
-}
-
-fn crash(base: Scope) -> (Scope, Vec<Goal>) {
-    let goals = vec![
-        has_voted(0, 0, 0),
-        has_voted(1, 0, 0),
-        has_decided(0, 1),
-        until(|seen| node(seen, 0).durable.decided == 0),
-        has_promised(0, 2),
-        leads(2),
-        has_voted(2, 0, 2),
-        has_voted(0, 0, 2),
-        has_decided(2, 1),
-    ];
+fn crash(base: Scope) -> Scope {
     let witnesses = vec![Witness::Chosen, Witness::Recovered];
-    (
-        Scope { clients: vec![hands_to(0, A)], prefix: vec![SetupStep::Fire(0, Timer::Election)], witnesses, ..base },
-        goals,
-    )
+    Scope { clients: vec![hands_to(0, A)], prefix: vec![SetupStep::Fire(0, Timer::Election)], witnesses, ..base }
 }
 
-fn read(base: Scope) -> (Scope, Vec<Goal>) {
-    let reads = |seen: &StateView<'_>| node(seen, 2).gateway.reads.values().next().map(|read| read.stage);
-    let goals = vec![
-        has_voted(0, 2, 0),
-        has_voted(1, 2, 0),
-        has_decided(0, 3),
-        until(move |seen| matches!(reads(seen), Some(ReadStage::Asked(_)))),
-        until(|seen| matches!(&node(seen, 0).role, Role::Leading(leader) if !leader.rounds.is_empty())),
-        until(
-            |seen| matches!(&node(seen, 0).role, Role::Leading(leader) if leader.acknowledged.contains_key(&1.into())),
-        ),
-        until(move |seen| matches!(reads(seen), Some(ReadStage::From(..)))),
-        has_decided(2, 3),
-        until(|seen| matches!(&seen.local(3).state, ParticipantState::Client(client) if client.item == 3)).saying(
-            "Client 3 reads A, the value that it wrote at another node: without the wait, node 2 would have answered \
-             that the key has no value.",
-        ),
-    ];
+fn read(base: Scope) -> Scope {
     let script =
         vec![item(Want::Session, 0), item(Want::Command(put(A)), 0), item(Want::Read(Query::Get("k".into())), 2)];
-    let scope = Scope {
+    Scope {
         clients: vec![Client::Script(script)],
         prefix: vec![SetupStep::Fire(0, Timer::Election), SetupStep::Admit(3)],
         witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
         ..base
-    };
-    (scope, goals)
+    }
 }
 
-fn shortcuts(base: Scope) -> (Scope, Vec<Goal>) {
-    let is_done = until(|seen| matches!(&seen.local(3).state, ParticipantState::Client(client) if client.item == 3));
-    let is_ahead = until(|seen| node(seen, 1).durable.decided > node(seen, 0).durable.decided);
+fn shortcuts(base: Scope) -> Scope {
     let script =
         vec![item(Want::Session, 1), item(Want::Command(put(A)), 1), item(Want::Read(Query::Get("k".into())), 1)];
-    let scope = Scope { clients: vec![Client::Script(script)], ..read(base).0 };
-    (scope, vec![has_voted(0, 2, 0), has_voted(1, 2, 0), is_ahead, is_done])
+    Scope { clients: vec![Client::Script(script)], ..read(base) }
 }
 
-fn snapshot(base: Scope) -> (Scope, Vec<Goal>) {
-    let goals = vec![
-        has_voted(0, 2, 0),
-        has_voted(1, 2, 0),
-        has_decided(0, 3),
-        until(|seen| node(seen, 2).durable.arriving.is_some()),
-        has_decided(2, 3),
-    ];
-    let scope = Scope {
+fn snapshot(base: Scope) -> Scope {
+    Scope {
         // The snapshot then has two chunks.
         options: Options { snapshot_every: 3, bytes_max: 220, ..base.options.clone() },
         clients: vec![Client::Script(vec![item(Want::Session, 0), item(Want::Command(put(A)), 0)])],
         prefix: vec![SetupStep::FireWithout(0, Timer::Election, vec![2]), SetupStep::AdmitWithout(3, vec![2])],
         witnesses: vec![Witness::Truncated, Witness::Installed],
         ..base
-    };
-    (scope, goals)
+    }
 }
 
-fn members(base: Scope) -> (Scope, Vec<Goal>) {
+fn members(base: Scope) -> Scope {
     let mut scope = Scope {
         replicas: 4,
         learners: vec![3],
@@ -388,46 +291,13 @@ fn members(base: Scope) -> (Scope, Vec<Goal>) {
     let voters = |nodes: [usize; 3]| nodes.map(|node| (Id::from(node), MemberRole::Voter));
     let before = voters([0, 1, 2]).into_iter().chain([(3.into(), MemberRole::Learner)]).collect();
     ask_for_change(&mut scope, 1, before, voters([0, 1, 3]).into());
-    let counted = |voter: usize| {
-        until(move |seen| match &node(seen, 0).role {
-            Role::Preparing(proposer) => proposer.promised.contains(&voter.into()),
-            _ => false,
-        })
-    };
-    let promised =
-        |voter: usize| until(move |seen| node(seen, voter).durable.promised == node(seen, 0).durable.promised);
-    let goals = vec![
-        has_voted(0, 3, 0),
-        has_voted(2, 3, 0),
-        has_decided(0, 4),
-        promised(2),
-        counted(2).saying(
-            "Nodes 0 and 2 are a majority of the old voters, but that is not enough: the new voters 1 and 3 could \
-             choose a value behind their backs.",
-        ),
-        promised(3),
-        leads(0),
-        has_voted(0, 4, 0),
-        has_voted(2, 4, 0),
-        has_decided(0, 5),
-        has_voted(0, 5, 0),
-        has_decided(3, 5).saying(
-            "Node 3 has caught up, and only now may it vote: no node votes so far ahead that it could have missed a \
-             change of members.",
-        ),
-        has_voted(3, 5, 0).saying(
-            "Node 3 casts its first vote, and with node 0 it is a majority of the new voters: slot 5 is chosen \
-             without node 2.",
-        ),
-    ];
-    (scope, goals)
+    scope
 }
 
-fn lost_chunk(base: Scope) -> (Scope, Vec<Goal>) {
+fn lost_chunk(base: Scope) -> Scope {
     let scope = catalogue::find(LOST_CHUNK).expect("it is in the catalogue");
-    let goals = vec![has_voted(0, 2, 0), has_voted(1, 2, 0), has_decided(0, 3), has_promised(2, 1), leads(1)];
     let timers = Timers { resend: true, ..scope.timers };
-    (Scope { name: base.name, description: base.description, timers, ..scope }, goals)
+    Scope { name: base.name, description: base.description, timers, ..scope }
 }
 
 /// The scope of the default check that refutes the bug of `lost_chunk.rs`.
@@ -450,38 +320,4 @@ fn id(tag: u8) -> OperationId {
 /// Returns a client that offers `node` the value `tag` to propose whenever that node leads.
 fn hands_to(node: usize, tag: u8) -> Client {
     source(node, id(tag), Act::Apply(put(tag)))
-}
-
-fn node<'a>(seen: &StateView<'a>, node: usize) -> &'a State<AuditOf<Kv>> {
-    seen.local(node).state.replica().expect("a goal asks about replicas")
-}
-
-fn has_request(who: usize) -> Goal {
-    until(move |seen| !node(seen, who).gateway.writes.is_empty())
-}
-
-/// Returns the goal that node `who` has promised a ballot of node `owner`.
-fn has_promised(who: usize, owner: usize) -> Goal {
-    until(move |seen| {
-        let promised = node(seen, who).durable.promised;
-        promised.round > 0 && promised.node == Id::from(owner)
-    })
-}
-
-fn leads(who: usize) -> Goal {
-    until(move |seen| matches!(node(seen, who).role, Role::Leading(_)))
-}
-
-fn has_proposed(who: usize, slot: Slot) -> Goal {
-    until(move |seen| matches!(&node(seen, who).role, Role::Leading(leader) if leader.next > slot))
-}
-
-/// Returns the goal that node `who` has voted in `slot`, in a ballot of node `owner`.
-fn has_voted(who: usize, slot: Slot, owner: usize) -> Goal {
-    until(move |seen| node(seen, who).durable.accepted.get(&slot).is_some_and(|ballot| ballot.node == Id::from(owner)))
-}
-
-/// Returns the goal that node `who` has decided the first `count` slots.
-fn has_decided(who: usize, count: Slot) -> Goal {
-    until(move |seen| node(seen, who).durable.decided >= count)
 }

@@ -1,22 +1,21 @@
-//! Finds the path of a story, and adds the story's texts to the data of the Explorer's page.
+//! Follows the path of a story, and adds the story's texts to the data of the Explorer's page.
 
 use super::lost_chunk::{Progress, UnfixedScope};
 use super::narrator::NO_SESSION;
-use super::search::{self, GoalPath, until};
-use super::stories::{Plot, Sequel, Story};
+use super::stories::{Plot, Story};
 use crate::catalogues::kv::Scopes;
 use crate::cli::Catalogue;
-use crate::explorer::source::Source;
+use crate::explorer::source::{Questions, Source};
 use crate::explorer::{Walk, system};
+use crate::path_file::{Followed, PathFile, follow};
 use serde_json::{Value, json};
-use std::sync::Arc;
 
 /// A story, its live model, and its path.
 pub(super) struct StoryWalk {
     story: &'static Story,
     model: Box<dyn Source>,
     /// The link of each step, and the story's own sentence on it if it has one.
-    path: Vec<(String, Option<&'static str>)>,
+    path: Vec<(String, Option<String>)>,
 }
 
 /// Returns the moments that the steps of a path lead to, without those of the scope's script.
@@ -24,54 +23,20 @@ pub(super) fn linked_moments(data: &mut Value) -> impl Iterator<Item = &mut Valu
     data["moments"].as_array_mut().into_iter().flatten().filter(|moment| moment["link"].is_string())
 }
 
-/// The link of `sequel` in the last state of `data`. The error is one line.
-fn link_of(sequel: &Sequel, data: &mut Value) -> Result<String, String> {
-    let is_it = |action: &&Value| {
-        action["does"] == true
-            && (action["dst"] == sequel.node || action["node"] == sequel.node)
-            && action["label"].as_str().is_some_and(|label| label.starts_with(sequel.label))
-    };
-    let link =
-        linked_moments(data).last().and_then(|last| last["actions"].as_array()?.iter().find(is_it)?["link"].as_str());
-    link.map(String::from).ok_or_else(|| format!("node {} has no step `{}`", sequel.node, sequel.label))
-}
-
 impl StoryWalk {
-    /// Has the checker find the path of `story`. The error is one line.
+    /// Follows the file of `story`. Fails unless each step is still as the file says.
     pub(super) fn find(story: &'static Story) -> Result<StoryWalk, String> {
-        let (model, steps, sentences): (Box<dyn Source>, _, _) = match story.plot {
-            Plot::Goals(plot) => {
-                let (scope, goals) = plot(story.base());
-                let scope = if story.is_plain { scope.plain() } else { scope };
-                let system = system(&scope)?;
-                let GoalPath { steps, sentences } = search::path(&system, &goals)?;
-                (Box::new(Walk::new(&scope, system)), steps, sentences)
-            }
-            Plot::Original(name) => {
-                let model = Scopes.source(name)?;
-                let steps = model.witness(crate::original::AGREEMENT)?;
-                (model, steps, Vec::new())
-            }
-            Plot::LostChunk(plot, say, sequels) => {
-                let (mut scope, mut goals) = plot(story.base());
+        let model: Box<dyn Source> = match (story.scope(), &story.plot) {
+            (Some(mut scope), Plot::LostChunk(_)) => {
                 let progress = Progress::take(&mut scope);
-                let checker = Arc::clone(&progress);
-                goals.push(until(move |seen| checker.violation(seen).is_some()).saying(say));
-                let scope = if story.is_plain { scope.plain() } else { scope };
                 let system = system(&scope)?;
-                let GoalPath { mut steps, mut sentences } = search::path(&system, &goals)?;
-                let model = Box::new(Walk::new(&scope, system.clone()));
-                for sequel in sequels {
-                    steps = format!("{steps}/{}", link_of(sequel, &mut model.along(&steps))?);
-                    sentences.push(Some(sequel.say));
-                }
-                (Box::new(UnfixedScope { model, system, progress }), steps, sentences)
+                Box::new(UnfixedScope { model: Box::new(Walk::new(&scope, system.clone())), system, progress })
             }
+            (Some(scope), _) => Box::new(Walk::new(&scope, system(&scope)?)),
+            (None, _) => Scopes.source(story.scope_name)?,
         };
-        let mut data = model.along(&steps);
-        let links = linked_moments(&mut data).filter_map(|moment| moment["link"].as_str().map(String::from));
-        let path = links.zip(sentences.into_iter().chain(std::iter::repeat(None))).collect();
-        Ok(StoryWalk { story, model, path })
+        let Followed { taken, notes, stuck } = follow(&*model, &PathFile::parse(story.path)?.steps);
+        notes.into_iter().chain(stuck).next().map_or(Ok(StoryWalk { story, model, path: taken }), Err)
     }
 
     /// The number of steps.
@@ -113,5 +78,13 @@ impl Source for StoryWalk {
 
     fn witness(&self, name: &str) -> Result<String, String> {
         self.model.witness(name)
+    }
+
+    fn choices(&self, steps: &str) -> Value {
+        self.model.choices(steps)
+    }
+
+    fn questions(&self) -> Option<&dyn Questions> {
+        self.model.questions()
     }
 }

@@ -217,7 +217,7 @@ fn every_search_has_a_page_of_stateright() {
     for name in ["actor-model", "step-down", "disk-copied", "store-barriers", "original-tie"] {
         let answer = GALLERY.answer(&Method::Get, &format!("/scope/{name}/.states/0"));
         assert!(
-            matches!(&answer, Answer::Proxied { status: 200, body: steps, .. } if steps.contains("outcome")),
+            matches!(&answer, Answer::Other { status: 200, body: steps, .. } if steps.contains("outcome")),
             "{name}: {answer:?}"
         );
     }

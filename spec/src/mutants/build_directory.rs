@@ -121,7 +121,7 @@ impl BuildDirectory {
             // processors check other mutants.
             check.args(["--threads", "1"]);
         }
-        check.args(["--shortening-seconds", &SHORTENING_SECONDS.to_string()]);
+        check.args(["--shortening-seconds", &SHORTENING_SECONDS.to_string(), "--harm-seconds", "0"]);
         if let Some(property) = property {
             check.args(["--property", property]);
         }

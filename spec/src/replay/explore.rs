@@ -2,15 +2,16 @@
 //! page. Stateright's page needs a stateright model, so the steps are wrapped as a model with a
 //! single path.
 
-use super::SHOWN;
 use super::shown::Steps;
 use super::timeline::Absence;
 use super::verdicts::Replayed;
 use super::windows::TracePager;
-use crate::explorer::server::{Answer, serve_beside};
+use super::{SHOWN, search};
+use crate::explorer::server::{Answer, SEARCHING, parameter, serve_beside};
+use crate::question::{Sought, limits_in_explorer};
 use crate::report::StoryStep;
 use crate::report::svg::sequence_diagram;
-use serde_json::Value;
+use serde_json::{Value, json};
 use stateright::actor::Id;
 use stateright::{Model, Path, Property};
 use std::collections::BTreeMap;
@@ -107,6 +108,13 @@ impl Playback {
         let windows = TracePager::new(replayed);
         serve_beside(listener, Arc::new(move |address| self.clone().serve(address)), |path, query| match path {
             "walk" => Some(Answer::Page(crate::explorer::PAGE.into())),
+            "walk/find" => {
+                let _alone = SEARCHING.lock();
+                let count = parameter(query, "after").parse().unwrap_or(usize::MAX);
+                let sought = search::find(replayed, count, &parameter(query, "expression"), limits_in_explorer());
+                let found = sought.and_then(Sought::into_path).map(|lines| json!({"lines": lines}));
+                Some(Answer::Data(found.unwrap_or_else(|error| json!({"error": error}))))
+            }
             _ => (path == "walk/data").then(|| Answer::Data(windows.answer(query))),
         })
     }
@@ -154,7 +162,7 @@ impl Model for Playback {
         let step = &self.0.steps[action];
         let mut lines: Vec<String> = step.broke.iter().map(|broke| format!("BROKEN: {broke}")).collect();
         lines.extend(step.changes.iter().cloned());
-        lines.extend(step.sends.iter().map(|(dst, message)| format!("→ {dst}: {message}")));
+        lines.extend(step.sends.iter().map(|(dst, message, _)| format!("→ {dst}: {message}")));
         Some(lines.join("\n"))
     }
 

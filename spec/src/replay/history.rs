@@ -170,7 +170,7 @@ impl History {
         } else {
             let voters = values.entry(value).or_default();
             voters.insert(node);
-            if configuration.is_quorum(voters) {
+            if configuration.is_majority(voters) {
                 self.exercised_rules.insert(Rule::Agreement.name());
                 let others = self.votes.range((slot, Ballot::default())..).take_while(|((s, _), _)| *s == slot);
                 let ballots = others.filter(|(_, values)| values.contains_key(&value)).map(|((_, ballot), _)| *ballot);
@@ -262,7 +262,7 @@ impl History {
     /// Returns whether the initial members form a quorum. They may then raise the feature level
     /// without a client's request.
     fn has_bootstrap_quorum(&self) -> bool {
-        self.at(0).is_quorum(&self.initial_members)
+        self.at(0).is_majority(&self.initial_members)
     }
 
     fn is_unasked(&self, act: &Act<Command>) -> bool {

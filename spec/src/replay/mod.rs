@@ -25,6 +25,7 @@ mod history;
 mod incarnation;
 mod play;
 mod player;
+mod search;
 mod shown;
 #[cfg(test)]
 mod tests;

@@ -101,6 +101,7 @@ fn replay_keeping(steps_max: usize, paths: &[PathBuf], progress: &mut dyn FnMut(
         rules,
         broken: play.broken.0.into_iter().map(|(rule, why)| (rule.to_owned(), why)).collect(),
         shown: play.shown,
+        replicas: play.replicas,
         timeline: play.timeline,
         chosen_ages: play.history.chosen_ages(),
         exercised_rules: play.history.exercised_rules,
@@ -115,6 +116,7 @@ struct Replayer {
     known: Option<FxHashSet<(Id, Id, Digest)>>,
     paths: BTreeMap<Id, Vec<PathBuf>>,
     shown: VecDeque<ReplayedStep>,
+    replicas: BTreeMap<Id, Replica<Mvcc>>,
     timeline: Timeline,
     /// The maximum number of steps in `shown`.
     steps_max: usize,
@@ -296,6 +298,11 @@ impl Replayer {
         let follows = !std::mem::take(&mut player.has_gap);
         let measured = player.measured;
         let incarnation = player.incarnation()?;
+        if self.replicas.get(&incarnation.node).is_none_or(|known| known.options != incarnation.replica.options) {
+            let mut replica = incarnation.replica.clone();
+            replica.set_measurements(Default::default());
+            self.replicas.insert(incarnation.node, replica);
+        }
         incarnation.replica.set_measurements(measured);
         self.steps += 1;
         let stored = incarnation.saved.clone();

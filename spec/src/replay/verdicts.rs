@@ -5,8 +5,10 @@ use super::timeline::Timeline;
 use crate::engine::NO_PANIC;
 use crate::properties::step_checker::Rule;
 use crate::report::{Counterexample, StoryStep};
+use paxos_consensus::replica::Replica;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::trace::line::Digest;
+use paxos_store::Mvcc;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,6 +65,8 @@ pub struct Replayed {
     pub(super) shown: Steps,
     pub(super) timeline: Timeline,
     pub(super) members: Vec<Id>,
+    /// The replica of each node, with its latest options.
+    pub(super) replicas: BTreeMap<Id, Replica<Mvcc>>,
     /// The names of the rules that some step exercised.
     pub(super) exercised_rules: BTreeSet<&'static str>,
     /// For each chosen value, how many steps were completed after it was chosen.

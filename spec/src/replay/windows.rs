@@ -158,6 +158,7 @@ impl<'a> TracePager<'a> {
             "nodes": names,
             "properties": explorer::properties::meanings(self.replayed.rules.iter().map(|rule| rule.name)),
             "rules": rules.collect::<Vec<_>>(),
+            "questions": explorer::about_questions(),
         });
         json!({
             "about": about,

@@ -13,7 +13,7 @@ use crate::scopes::prefix::{Played, SetupStep};
 use crate::scopes::{ScopeOf, SystemOf, Variation, catalogue, story};
 use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::ballot::{Ballot, Slot};
-use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::configuration::{Configuration, Quorums};
 use paxos_consensus::replica::{Options, Replica, Role, Timer};
 use paxos_consensus::trace::Input;
 use serde::Serialize;
@@ -148,8 +148,9 @@ impl Replay {
 impl<M: Specified> Replay<M> {
     /// Like [`Replay::of`], for a scope that need not be in the catalogue.
     pub fn of_scope(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Replay<M>> {
-        // A `Step` cannot express a lost disk or a node's measurements.
-        if !scope.measured.is_empty() || scope.prefix.iter().any(|play| matches!(play, SetupStep::ReplaceDisk(..))) {
+        // A `Step` cannot express a lost disk or a node's measurements, and real nodes have majorities.
+        let loses_disk = scope.prefix.iter().any(|play| matches!(play, SetupStep::ReplaceDisk(..)));
+        if loses_disk || !scope.measured.is_empty() || scope.quorums != Quorums::Majorities {
             return None;
         }
         let mut steps = Vec::new();

@@ -91,10 +91,10 @@ pub fn write_with_replay(
         ("json", one_step_a_line(&json)),
         ("svg", svg::sequence_diagram(&[], &example.steps)),
     ];
-    let name = |extension: &str| file(&example.scope, &example.property, extension);
+    let file = |extension: &str| name(&example.scope, &example.property, extension);
     forms
         .into_iter()
-        .map(|(extension, text)| write(&root.join(name(extension)), &text).map(|()| name(extension)))
+        .map(|(extension, text)| write(&root.join(file(extension)), &text).map(|()| file(extension)))
         .collect()
 }
 
@@ -124,21 +124,21 @@ fn one_step_a_line(pretty: &str) -> String {
 
 /// Writes the page with a counterexample. Returns its file, relative to `root`.
 pub fn write_page(root: &Path, example: &Counterexample, page: &str) -> Result<String, String> {
-    let name = file(&example.scope, &example.property, "html");
+    let name = name(&example.scope, &example.property, "html");
     write(&root.join(&name), page).map(|()| name)
 }
 
 /// Removes the page that an earlier run wrote for the same property and scope.
 pub fn remove_page(root: &Path, example: &Counterexample) {
-    let _ = fs::remove_file(root.join(file(&example.scope, &example.property, "html")));
+    let _ = fs::remove_file(root.join(name(&example.scope, &example.property, "html")));
 }
 
 /// Removes the counterexamples that earlier runs wrote for properties which `scope` no longer
 /// violates.
 pub fn remove_stale(root: &Path, scope: &ScopeReport) {
     for property in scope.properties.iter().filter(|property| property.verdict != Verdict::Violated) {
-        for extension in ["txt", "json", "svg", "html"] {
-            let _ = fs::remove_file(root.join(file(&scope.name, &property.name, extension)));
+        for extension in ["txt", "json", "svg", "html", "path"] {
+            let _ = fs::remove_file(root.join(name(&scope.name, &property.name, extension)));
         }
     }
 }
@@ -168,7 +168,8 @@ pub fn json(run: &RunReport) -> Result<String, String> {
         .map_err(|error| format!("cannot encode the report: {error}"))
 }
 
-fn file(scope: &str, property: &str, extension: &str) -> String {
+/// The file of a counterexample, below the working directory.
+pub(crate) fn name(scope: &str, property: &str, extension: &str) -> String {
     let plain = |name: &str| name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_', "-");
     format!("{DIRECTORY}/{}-{}.{extension}", plain(scope), plain(property))
 }

@@ -6,6 +6,7 @@
 
 use super::story::{COLUMNS, headline, story};
 use super::{Counterexample, StepKind, StoryStep};
+use paxos_rules::verdict::Sent;
 
 /// The maximum length of a counterexample. With the file names and the verdict, the output then has
 /// 40 lines.
@@ -132,8 +133,7 @@ fn join(steps: &mut Vec<StoryStep>, sequel: impl Fn(&StoryStep, &str) -> Option<
 /// delivery.
 fn omit_sends(step: &mut StoryStep, cause: &Cause) {
     let is_named = |part: &str| part.starts_with(" slot ") && cause.names(part);
-    let stays =
-        |(to, message): &(String, String)| !to.starts_with("node") || message.split([',', ':', ')']).any(is_named);
+    let stays = |(to, message, _): &Sent| !to.starts_with("node") || message.split([',', ':', ')']).any(is_named);
     if headline(step).is_none() && !step.sends.iter().all(stays) {
         step.sends.retain(stays);
         step.what += "; sends …";

@@ -32,7 +32,7 @@ impl Guarantee {
 pub(crate) const GUARANTEES: &[Guarantee] = &[
     Guarantee {
         topic: "agreement",
-        sentence: "At most one value is chosen in each slot of the log.",
+        sentence: "No two replicas decide different entries in a slot of the log.",
         property: "agreement",
         event: "a node votes, and a value is chosen",
         supporting: &["one-value-a-ballot", "decided-is-chosen", "validity"],

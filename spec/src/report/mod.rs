@@ -11,7 +11,7 @@ pub(crate) mod folding;
 mod guarantees;
 pub(crate) mod method;
 pub mod progress;
-mod ranges;
+pub(crate) mod ranges;
 pub mod story;
 pub(crate) mod summary;
 pub mod svg;
@@ -56,6 +56,25 @@ pub struct Totals {
     pub collision_odds: f64,
 }
 
+/// The result of the search for harm, which follows a violation that a user would not see.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Harm {
+    /// This counterexample does harm.
+    Found(CounterexampleSummary),
+    /// None was found.
+    NotFound {
+        /// Whether a step differs from the proved protocol. Otherwise another property has failed.
+        differs: bool,
+        /// The scopes that were searched.
+        scopes: Vec<String>,
+        /// The number of states that were visited in them.
+        states: u64,
+        /// Whether those are all their states.
+        is_exhaustive: bool,
+    },
+}
+
 /// The result of a whole run, as the table shows it and `--json` writes it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RunReport {
@@ -67,6 +86,9 @@ pub struct RunReport {
     pub marks: Option<CoverageReport>,
     /// The counterexamples, one for each property that a scope violates.
     pub counterexamples: Vec<CounterexampleSummary>,
+    /// What the search for harm has found, if there was one.
+    #[serde(default)]
+    pub harm: Option<Harm>,
     /// A text that says whether this run's source files and state counts match those that the last
     /// successful `--record` run saved. Present if the comparison was asked for, or if every
     /// default scope ran.

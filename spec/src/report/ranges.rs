@@ -18,13 +18,24 @@ pub(super) fn largest_unscripted<'a>(scopes: &[&'a ScopeReport]) -> Option<&'a S
 }
 
 /// Whether the search of `scope` starts where a script has led, and not at empty nodes.
-pub(super) fn is_scripted(scope: &ScopeReport) -> bool {
+pub(crate) fn is_scripted(scope: &ScopeReport) -> bool {
     scope.bounds.contains("a script")
 }
 
 /// Whether `scope` leaves out the runs in which some kinds of messages arrive.
 pub(super) fn loses_messages(scope: &ScopeReport) -> bool {
     scope.bounds.contains("never delivered")
+}
+
+/// Whether votes reach a leader in `scope`, so that a replica can decide.
+pub(crate) fn delivers_votes(scope: &ScopeReport) -> bool {
+    !scope.bounds.contains("`Accepted`")
+}
+
+/// The number of voters with which `scope` begins, unless nodes join it.
+pub(super) fn voters(scope: &ScopeReport) -> Option<u64> {
+    let learners = bound(&scope.bounds, "learner").unwrap_or(0);
+    bound(&scope.bounds, "replica").filter(|_| !scope.bounds.contains(" joins"))?.checked_sub(learners)
 }
 
 /// Returns `bounds` with plain words in place of this project's terms.
@@ -61,6 +72,9 @@ mod tests {
             let expected = [scope.replicas as u64, scope.slots, ballots].map(Some);
             let report = with(&scope.bounds());
             assert_eq!(super::COUNTED.map(|what| bound(&report.bounds, what)), expected, "{}", report.bounds);
+            let voters = scope.joining.is_empty().then_some((scope.replicas - scope.learners.len()) as u64);
+            assert_eq!(super::voters(&report), voters, "{}", report.bounds);
+            assert_eq!(super::delivers_votes(&report), scope.losses != Losses::Counting, "{}", report.bounds);
             assert_eq!(is_scripted(&report), !scope.prefix.is_empty(), "{}", report.bounds);
             assert_eq!(loses_messages(&report), scope.losses != Losses::None, "{}", report.bounds);
         }

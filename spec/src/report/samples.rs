@@ -20,7 +20,7 @@ pub(crate) fn report(name: &str) -> ScopeReport {
 /// A run of one second.
 pub(crate) fn run(scopes: Vec<ScopeReport>, exit_status: u8) -> RunReport {
     let totals = Totals::of(&scopes, 1.0);
-    RunReport { scopes, totals, marks: None, counterexamples: vec![], record: None, exit_status }
+    RunReport { scopes, totals, marks: None, counterexamples: vec![], harm: None, record: None, exit_status }
 }
 
 fn deliver(src: &str, dst: &'static str, label: &str) -> (&'static str, String, StepKind) {
@@ -47,7 +47,7 @@ pub(crate) fn counterexample() -> Counterexample {
     ] {
         let number = steps.len() + 1;
         let changes = Vec::from_iter(change.map(String::from));
-        let sends = receivers.iter().map(|node| (format!("node {node}"), sent.into())).collect();
+        let sends = receivers.iter().map(|node| (format!("node {node}"), sent.into(), None)).collect();
         steps.push(StoryStep { number, actor: actor.into(), what, kind, changes, sends, broke: vec![] });
     }
     steps[5].broke.push("promises-kept: node 1 votes in ballot 0.0 after it promised 1.2".into());

@@ -6,6 +6,7 @@
 
 use super::{Counterexample, OWN, StoryStep};
 use crate::explorer::ADDRESS;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 /// Texts are joined in one line up to this length.
@@ -25,20 +26,7 @@ pub fn story(example: &Counterexample) -> String {
         }
         text.push('\n');
     }
-    // A step that was merged from several shows the range of their numbers.
-    let number = |(index, step): (usize, &StoryStep)| match example.steps.get(index + 1) {
-        Some(next) if next.number > step.number + 1 => format!("{}-{}", step.number, next.number - 1),
-        _ => step.number.to_string(),
-    };
-    let numbers: Vec<String> = example.steps.iter().enumerate().map(number).collect();
-    let width = numbers.iter().map(String::len).fold(2, usize::max);
-    for (number, step) in numbers.iter().zip(&example.steps) {
-        let (line, sends) = headline(step).map_or_else(|| (step.what.clone(), sends(step)), |line| (line, Vec::new()));
-        let _ = writeln!(text, "{number:>width$}. {line}");
-        for (mark, lines) in [("|", &step.changes), ("> sends", &sends), ("! BROKEN:", &step.broke)] {
-            text.extend(lines.iter().map(|line| format!("{:width$}  {mark} {line}\n", "")));
-        }
-    }
+    text += &numbered_steps(&example.steps);
     if example.steps.is_empty() {
         text.push_str("It is violated before the first step.\n");
     }
@@ -54,6 +42,26 @@ pub fn story(example: &Counterexample) -> String {
     text
 }
 
+/// The lines of `steps`, each with its number.
+pub(crate) fn numbered_steps(steps: &[StoryStep]) -> String {
+    let mut text = String::new();
+    // A step that was merged from several shows the range of their numbers.
+    let number = |(index, step): (usize, &StoryStep)| match steps.get(index + 1) {
+        Some(next) if next.number > step.number + 1 => format!("{}-{}", step.number, next.number - 1),
+        _ => step.number.to_string(),
+    };
+    let numbers: Vec<String> = steps.iter().enumerate().map(number).collect();
+    let width = numbers.iter().map(String::len).fold(2, usize::max);
+    for (number, step) in numbers.iter().zip(steps) {
+        let (line, sends) = headline(step).map_or_else(|| (step.what.clone(), sends(step)), |line| (line, Vec::new()));
+        let _ = writeln!(text, "{number:>width$}. {line}");
+        for (mark, lines) in [("|", &step.changes), ("> sends", &sends), ("! BROKEN:", &step.broke)] {
+            text.extend(lines.iter().map(|line| format!("{:width$}  {mark} {line}\n", "")));
+        }
+    }
+    text
+}
+
 /// Returns one line with the step and the messages that it sends, or `None` if they do not fit.
 pub(super) fn headline(step: &StoryStep) -> Option<String> {
     let line = sends(step).iter().fold(step.what.clone(), |line, sent| line + "; sends " + sent);
@@ -61,16 +69,29 @@ pub(super) fn headline(step: &StoryStep) -> Option<String> {
 }
 
 /// The messages of one step, in the order in which they were sent. A message to several receivers
-/// is listed once, with all of them.
+/// is listed once, with all of them. Receivers at which it has no effect come last, with the reason.
 fn sends(step: &StoryStep) -> Vec<String> {
-    let mut messages: Vec<(&str, String)> = Vec::new();
-    for (receiver, label) in &step.sends {
-        match messages.iter_mut().find(|(known, _)| known == label) {
-            Some((_, receivers)) => *receivers = format!("{} and {receiver}", receivers.replace(" and ", ", ")),
-            None => messages.push((label, receiver.clone())),
+    let mut labels: Vec<&str> = Vec::new();
+    for (_, label, _) in &step.sends {
+        if !labels.contains(&label.as_str()) {
+            labels.push(label);
         }
     }
-    messages.iter().map(|(label, receivers)| format!("{label} to {receivers}")).collect()
+    let describe = |label: &&str| {
+        let mut by_reason: BTreeMap<Option<&str>, Vec<&str>> = BTreeMap::new();
+        for (receiver, _, why) in step.sends.iter().filter(|(_, other, _)| other == label) {
+            by_reason.entry(why.as_deref()).or_default().push(receiver);
+        }
+        let group = |(why, receivers): (Option<&str>, Vec<&str>)| {
+            let receivers = match &receivers[..] {
+                [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+                one => one.concat(),
+            };
+            why.map_or_else(|| format!("to {receivers}"), |why| format!("to {receivers} ({why})"))
+        };
+        format!("{label} {}", Vec::from_iter(by_reason.into_iter().map(group)).join(", "))
+    };
+    labels.iter().map(describe).collect()
 }
 
 #[cfg(test)]

@@ -3,13 +3,14 @@
 //! The last line says how the run ended. A guarantee is stated only if an exhaustive search has
 //! reached its event, and never after a failure. Induction, seeded runs and lists of cases add to
 //! no count of states. The text uses no term that needs the glossary. For a run that has passed, it
-//! has at most 46 lines of 100 columns.
+//! has at most 48 lines of 100 columns.
 
 use super::guarantees::{GUARANTEES, Guarantee};
 use super::method::{Method, count_by_method, exhaustive, method_of, using};
 use super::table::{GREEN, PLAIN, RED, duration, odds, thousands};
-use super::{OWN, RunReport, ScopeReport, Verdict, is_violated, properties_with, ranges};
+use super::{Harm, OWN, RunReport, ScopeReport, Verdict, is_violated, properties_with, ranges};
 use paxos_rules::collections::collect;
+use paxos_rules::properties::harm::harm_of;
 use paxos_rules::scopes::{PLAIN_PAXOS, level_2};
 use paxos_rules::store::messages;
 use std::collections::BTreeSet;
@@ -19,6 +20,11 @@ const COLUMNS: usize = 100;
 const PARAGRAPH_LINES: usize = 3;
 /// The maximum number of scopes or coverage points that are listed for one kind of failure.
 const LISTED_MAX: usize = 10;
+
+const PROVED: &str =
+    "Copied disks and `node replace` in a pair are outside the proof; the rest of the protocol is proved.";
+const NOT_PROVED: &str = "The proof does not apply: the checker's rules are no longer those that it was compared with. \
+                          Change spec/proof/ to match, and run spec/proof/run.";
 
 /// What the verdict needs to know beside the report.
 #[derive(Default)]
@@ -42,6 +48,8 @@ pub(crate) struct Context<'a> {
     pub(crate) has_total_time_limit: bool,
     /// Whether each guarantee is followed by the event for which a scope counts.
     pub(crate) shows_events: bool,
+    /// Whether the checker's rules are those that the proof was compared with.
+    pub(crate) rules_are_proved: bool,
     /// Whether the last line has a colour.
     pub(crate) coloured: bool,
 }
@@ -95,7 +103,19 @@ fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         let states = counted(scope.unique_states, "state");
         let bounds = ranges::in_plain_words(&scope.bounds);
         let largest = format!("The largest scope that starts empty is `{name}` ({states}): {bounds}.");
-        text.say("", &format!("Agreement holds: at most one value is chosen in a slot. {largest}"));
+        text.say("", &format!("Agreement holds: at most one value is chosen or decided in a slot. {largest}"));
+    }
+    let of_voters = |count: u64| {
+        let mut scopes = exercising(&exhaustive(ended), "agreement", context);
+        scopes.retain(|scope| ranges::voters(scope) == Some(count));
+        let all = states(&scopes);
+        scopes.retain(|scope| !ranges::is_scripted(scope) && ranges::delivers_votes(scope));
+        format!("{count} voters in {} ({})", thousands(all), thousands(states(&scopes)))
+    };
+    if ended.len() > 1 && !context.is_other_machine {
+        let [three, four, five] = [3, 4, 5].map(of_voters);
+        let legend = "In brackets are those of scopes that start empty and deliver votes.";
+        text.say("", &format!("In states, that is known for {three}, {four} and {five}. {legend}"));
     }
 }
 
@@ -199,7 +219,7 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         runs_left_out(text, ended);
     }
     text.say("- ", "The code around the replica: codecs, LMDB, sockets, TLS and HTTP are tested, not model checked.");
-    text.say("- ", "Not proved: copied disks, and `node replace` in a pair.");
+    text.say("- ", if context.rules_are_proved { PROVED } else { NOT_PROVED });
     text.say(
         "- ",
         "Assumed (spec/README.md): no lying node or altered message; atomic sectors, honest syncs; a peer can tell a \
@@ -269,6 +289,11 @@ fn faults(text: &mut Text, run: &RunReport, context: &Context<'_>) {
             marks.unreached.iter().map(|mark| format!("Coverage point not reached: {}: {}", mark.name, mark.meaning)),
         );
     }
+    if let Some(Harm::NotFound { scopes, states, is_exhaustive, .. }) = &run.harm {
+        let extent = if *is_exhaustive { "all" } else { "only some, for lack of time," };
+        let searched = format!("in {} of the states of {}", extent, quoted(scopes.iter().map(String::as_str)));
+        text.say("", &format!("No split log and no wrong answer was found {searched} ({}).", thousands(*states)));
+    }
     if context.skipped > 0 && !context.has_total_time_limit {
         text.say("", &format!("Scopes that did not run, because of --first: {}", context.skipped));
     }
@@ -304,6 +329,20 @@ fn last_line(run: &RunReport, context: &Context<'_>) -> (&'static str, String) {
             scopes => (GREEN, format!("PASSED: `{property}` holds in {}.", describe_checked(scopes))),
         },
         (0, None) => (GREEN, format!("PASSED: no property is violated in {}.", describe_checked(&all))),
+        (1, _) if let Some(Harm::Found(found)) = &run.harm => {
+            let harm = harm_of(&found.property).unwrap_or("does harm");
+            (
+                RED,
+                format!(
+                    "FAILED: the protocol {harm} in {} of scope `{}`.",
+                    counted(found.steps as u64, "step"),
+                    found.scope
+                ),
+            )
+        }
+        (1, _) if let Some(Harm::NotFound { differs: true, states, .. }) = &run.harm => {
+            (RED, format!("FAILED: the protocol differs from the proof; no harm in {}.", counted(*states, "state")))
+        }
         (1, _) => {
             let violated: BTreeSet<&str> =
                 all.iter().flat_map(|scope| properties_with(scope, Verdict::Violated)).collect();

@@ -137,7 +137,7 @@ fn place(steps: &[StoryStep]) -> Vec<PlacedStep<'_>> {
                 StepKind::Timeout { .. } | StepKind::Restart { .. } => false,
             })
         };
-        let sends = step.sends.iter().map(|(receiver, message)| (receiver.as_str(), message.as_str()));
+        let sends = step.sends.iter().map(|(receiver, message, _)| (receiver.as_str(), message.as_str()));
         let answers = sends.filter(|(receiver, message)| is_client(receiver) && !is_delivered(receiver, message));
         let step = PlacedStep { step, row: next, answers: answers.collect() };
         next += step.rows();
@@ -182,7 +182,7 @@ fn all_lanes(first: &[String], steps: &[StoryStep]) -> Vec<String> {
             add(src);
             add(dst);
         }
-        step.sends.iter().for_each(|(receiver, _)| add(receiver));
+        step.sends.iter().for_each(|(receiver, ..)| add(receiver));
     }
     if first.is_empty() {
         // The nodes stand together, and the clients to their right.
@@ -296,8 +296,9 @@ fn draw(svg: &mut String, plot: &Plot<'_>, placed: &[PlacedStep<'_>], index: usi
 fn sent_in(placed: &[PlacedStep<'_>], index: usize) -> usize {
     let delivery = &placed[index];
     let StepKind::Deliver { src, dst, label } = &delivery.step.kind else { return delivery.row };
-    let is_sender =
-        |step: &StoryStep| step.actor == *src && step.sends.iter().any(|(to, message)| to == dst && message == label);
+    let is_sender = |step: &StoryStep| {
+        step.actor == *src && step.sends.iter().any(|(to, message, _)| to == dst && message == label)
+    };
     match placed[..index].iter().rfind(|earlier| is_sender(earlier.step)) {
         Some(sender) => sender.row,
         None if is_client(src) => delivery.row - 1,
@@ -361,7 +362,7 @@ mod tests {
         let request =
             StepKind::Deliver { src: "client 3".into(), dst: "node 1".into(), label: "request(#0, read k)".into() };
         example.steps[3].kind = request;
-        example.steps[3].sends = vec![("client 3".into(), "reply(#0, k=a v1)".into())];
+        example.steps[3].sends = vec![("client 3".into(), "reply(#0, k=a v1)".into(), None)];
         let svg = sequence_diagram(&[], &example.steps);
         let arrow = |(from, from_row): (usize, usize), (to, to_row): (usize, usize)| {
             let x1 = 40 + 50 + from * 100;

@@ -31,7 +31,7 @@ impl Violation {
     }
 
     /// Returns the length for ranking: the number of steps plus the lines of the script.
-    fn length(&self) -> usize {
+    pub(crate) fn length(&self) -> usize {
         self.example.beginning.len() + self.steps()
     }
 }
@@ -42,12 +42,16 @@ pub fn text(violations: &[Violation]) -> String {
     // protocol, so it ranks last.
     let rank = |violation: &Violation| (violation.example.property == DEAD_STAYS_DEAD, violation.length());
     // `min_by_key` takes the first of equals, and the scopes that come first are the simplest.
-    let Some((shortest, first)) = violations.iter().enumerate().min_by_key(|(_, violation)| rank(violation)) else {
-        return String::new();
-    };
+    let shortest = (0..violations.len()).min_by_key(|index| rank(&violations[*index]));
+    shortest.map_or_else(String::new, |index| text_beginning_with(violations, index))
+}
+
+/// Like [`text`], and the violation at `index` is the one that is printed in full.
+pub(crate) fn text_beginning_with(violations: &[Violation], index: usize) -> String {
+    let first = &violations[index];
     let mut text = story::story(&first.example);
     let _ = writeln!(text, "Written to {}", first.files.join(" "));
-    let others = violations.iter().enumerate().filter(|(index, _)| *index != shortest);
+    let others = violations.iter().enumerate().filter(|(other, _)| *other != index);
     let mut rows: Vec<[String; 4]> = others.map(|(_, violation)| row(violation)).collect();
     if rows.is_empty() {
         return text;

@@ -16,7 +16,7 @@ use paxos_rules::properties::refines::{self, Known, Value};
 use paxos_rules::properties::sessions;
 use paxos_rules::properties::step::Seen;
 use paxos_rules::refinement::invariant::clauses;
-use paxos_rules::refinement::protocol::{Action, Domain, majorities};
+use paxos_rules::refinement::protocol::{Action, Domain, SmallestQuorums};
 use paxos_rules::scopes::oracle::Oracle;
 use paxos_rules::scopes::{Scope, Variation, catalogue};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,9 +81,11 @@ impl History {
         let log: Vec<_> = (0..end).map_while(|slot| log.get(&slot).map(|entry| (slot, *entry))).collect();
         let end = log.len() as Slot;
         let quorums = match sessions::settings(log.into_iter(), &self.configuration) {
-            Some(settings) => {
-                settings.ruling(end).into_iter().map(|(from, voters)| (from, majorities(&voters))).collect()
-            }
+            Some(settings) => settings
+                .ruling(end)
+                .into_iter()
+                .map(|(from, voters)| (from, SmallestQuorums::of(&voters, self.configuration.quorums)))
+                .collect(),
             None => refines::quorums_always(&self.configuration),
         };
         Domain::of_quorums(quorums, self.domain.ballots.clone(), self.domain.slots.clone())

@@ -3,10 +3,12 @@
 use paxos_consensus::replica::Timer;
 use paxos_engine::NO_PANIC;
 use paxos_rules::properties::participants::Client;
-use paxos_rules::scopes::prefix::{BEGINNING, Broken, SetupStep, play};
+use paxos_rules::scopes::prefix::{BEGINNING, Broken, Goal, SetupStep, play};
 use paxos_rules::scopes::run::{RunOptions, compiled};
+use paxos_rules::scopes::shortening::shorten;
 use paxos_rules::scopes::{Scope, Variation, catalogue, story};
 use paxos_rules::verdict::Verdict;
+use std::time::Duration;
 
 fn scope() -> Scope {
     catalogue::find("local-reads").unwrap()
@@ -21,6 +23,23 @@ fn every_scope_of_the_catalogue_can_begin() {
     for scope in catalogue::scopes() {
         assert!(scope.begin(None).is_ok(), "{}: {}", scope.name, broken(&scope).why());
     }
+}
+
+#[test]
+fn a_step_that_misses_its_goal_is_named_and_its_scope_is_not_searched() {
+    let alone = SetupStep::FireWithout(1, Timer::Election, vec![0, 2]);
+    let with = |last| Scope { prefix: vec![SetupStep::Fire(0, Timer::Election), last], ..scope() };
+    let why = broken(&with(alone.clone())).why();
+    assert!(why.contains("step 2 of the script misses its goal") && why.contains("node 1 must lead"), "{why}");
+    assert!(with(alone.so_that(Goal::DoesNotLead(1))).begin(None).is_ok());
+}
+
+#[test]
+fn shortening_keeps_only_the_steps_that_a_violation_needs() {
+    let needed = [3, 40, 41, 77];
+    let replay = &mut |steps: &[usize]| needed.iter().all(|step| steps.contains(step)).then(|| steps.to_vec());
+    assert_eq!(shorten(100, Duration::MAX, replay), needed);
+    assert_eq!(shorten(100, Duration::ZERO, replay).len(), 100);
 }
 
 #[test]

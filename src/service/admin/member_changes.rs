@@ -431,7 +431,7 @@ impl ClusterAdmin {
         let peers = self.node.health_samples().read().peers.into_iter().filter(|peer| peer.link.is_some());
         let others =
             peers.map(|peer| peer.node).chain([self.node.about.node]).map(to_node_id).filter(|other| *other != node);
-        before.latest().is_quorum(&others.collect()).then_some(node)
+        before.latest().is_majority(&others.collect()).then_some(node)
     }
 
     /// Checks `act`, the next step of a membership change. Refuses the step if it sets a wrong

@@ -82,7 +82,7 @@ impl LocalBackups {
         let connected = node.deployment.versions.levels().into_keys().chain([node.about.node]);
         let connected = connected.map(|number| Id::from(number as usize)).collect();
         let settings = node.cluster_settings().borrow().settings.clone();
-        let reaches_quorum = self.node.settings_or_initial(settings).latest().is_quorum(&connected);
+        let reaches_quorum = self.node.settings_or_initial(settings).latest().is_majority(&connected);
         LocalBackupConditions {
             is_excluded,
             has_caught_up,

@@ -39,7 +39,7 @@ fn successor_with_faster_disk(sync_ms: f64, peers: &[Contact], members: &Configu
     let timed = responsive.filter_map(|peer| Some((Id::from(peer.node as usize), peer.round_trip_ms?)));
     let faster = timed.filter(|(peer, ms)| members.is_voter(*peer) && *ms <= FAST_PEER_ROUND_TRIP_RATIO_MAX * sync_ms);
     let is_due = sync_ms >= duration_as_ms(SLOW_SYNC_THRESHOLD)
-        && members.is_quorum(&faster.clone().map(|(peer, _)| peer).collect());
+        && members.is_majority(&faster.clone().map(|(peer, _)| peer).collect());
     faster.min_by(|a, b| a.1.total_cmp(&b.1)).map(|(peer, _)| peer).filter(|_| is_due)
 }
 

@@ -64,7 +64,7 @@ pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, peer_disk_id
             });
         }
     }
-    while !configuration.is_quorum(&alive) {
+    while !configuration.is_majority(&alive) {
         let Some(answered) = probes.next().await else { return false };
         alive.extend(answered);
     }

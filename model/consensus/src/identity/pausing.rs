@@ -123,6 +123,6 @@ impl Identity {
     pub fn lacks_quorum(&self, peer: Id, connected: impl Iterator<Item = Id>, view: &View) -> bool {
         let configured = Configuration::of_voters(view.file);
         let members = view.settings.as_ref().map_or(&configured, |settings| settings.latest());
-        !members.is_quorum(&connected.chain([self.node, peer]).collect())
+        !members.is_majority(&connected.chain([self.node, peer]).collect())
     }
 }

@@ -115,12 +115,6 @@ pub enum HandoverTarget {
     Voter(Id),
 }
 
-impl HandoverTarget {
-    fn is_unmeasured(&self) -> bool {
-        *self == HandoverTarget::Unmeasured
-    }
-}
-
 /// Selects the proposals that a leader resends to `voter`: those in the slots `from..below` for
 /// which `voter` has not voted yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -149,6 +143,12 @@ pub struct Window {
     /// How many of that snapshot's items (such as key-value pairs) have been sent to the member,
     /// but not acknowledged yet.
     pub items: usize,
+}
+
+impl HandoverTarget {
+    fn is_unmeasured(&self) -> bool {
+        *self == HandoverTarget::Unmeasured
+    }
 }
 
 impl<S: StateMachine> Replica<S> {

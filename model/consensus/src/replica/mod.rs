@@ -114,6 +114,81 @@ pub struct Replica<S: StateMachine> {
     machine: PhantomData<S>,
 }
 
+/// A replica's role in elections. Every voter is an acceptor too, whatever its role.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound = "C: Value")]
+pub enum Role<C: Value> {
+    /// The replica does not try to lead.
+    Following,
+    /// The replica asks a quorum for pre-votes before it begins a ballot.
+    Polling {
+        /// The ballot that the replica will begin if a quorum grants its pre-vote.
+        ballot: Ballot,
+        /// The voters that have granted the pre-vote, including this replica.
+        granted: BTreeSet<Id>,
+    },
+    /// The replica is a candidate, in phase 1: it collects promises.
+    Preparing(Proposer<C>),
+    /// The replica leads, in phase 2: it proposes entries and collects votes.
+    Leading(Leader<C>),
+}
+
+/// The state of a replica.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(bound = "S: StateMachine")]
+pub struct State<S: StateMachine> {
+    /// The part that survives a crash, once it is saved.
+    pub durable: Arc<Durable<S>>,
+    /// The replica's role in elections.
+    pub role: Role<S::Command>,
+    /// The ballot of the leader that the replica follows. The replica has heard from that leader
+    /// since its own election timer last fired. A leader follows its own ballot.
+    pub following: Option<Ballot>,
+    /// The highest ballot that another replica has reported as its promise, counting only ballots
+    /// above this replica's own promise. This replica's next ballot will be higher still.
+    pub outbid: Ballot,
+    /// Whether the replica has sent a `Fetch` since the resend timer last fired. While this is
+    /// true, a heartbeat that shows missing entries does not trigger another `Fetch`.
+    pub fetching: bool,
+    /// How often the resend timer has fired since the last chunk of the incoming snapshot arrived.
+    /// The count stops at the timeout, [`Options::source_patience`].
+    pub stalled: u32,
+    /// The node that sent the last chunk of the incoming snapshot; unknown after a restart.
+    pub source: Option<Id>,
+    /// The snapshot transfers that this replica is sending, by receiving member. A transfer also
+    /// covers the log entries that follow the snapshot.
+    pub serving: BTreeMap<Id, OutgoingTransfer<S>>,
+    /// The applied state: the state machine and the sessions.
+    pub executor: Executor<S>,
+    /// The requests of this node's clients. The field is not renamed to match its type, because
+    /// recorded traces contain the name `gateway`.
+    pub gateway: ClientRequests<S>,
+    /// The latest consistency check that this replica started as the leader. The check compares
+    /// digests of the members' snapshots.
+    #[serde(default)]
+    pub comparison: Option<Comparison<S>>,
+    /// The slot of the snapshot in which this replica's state was found to differ from a quorum's.
+    /// Once this is set, the replica has stopped: it ignores messages and timers.
+    #[serde(default)]
+    pub differs: Option<Slot>,
+}
+
+/// The timers of a replica. They are set by handlers and fire as inputs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Timer {
+    /// Fires when the replica has heard no leader for the election timeout. At a leader, it starts
+    /// a check that the leader still hears a quorum.
+    Election,
+    /// Fires when it is time to resend messages that may have been lost. One firing of this timer
+    /// is a *resend tick*.
+    Resend,
+    /// Fires once the inputs that have already arrived are handled, so that the requests,
+    /// operations and reads collected meanwhile go out together. Set only while some are waiting.
+    Flush,
+    /// The deadline of the client request with this number has passed.
+    Deadline(u64),
+}
+
 impl<S: StateMachine> Replica<S> {
     /// Creates a replica for a cluster whose initial members are in `configuration`.
     pub fn new(configuration: Configuration, options: Options) -> Self {
@@ -197,81 +272,6 @@ impl<S: StateMachine> Actor for Replica<S> {
     fn name(&self) -> String {
         "Replica".into()
     }
-}
-
-/// A replica's role in elections. Every voter is an acceptor too, whatever its role.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(bound = "C: Value")]
-pub enum Role<C: Value> {
-    /// The replica does not try to lead.
-    Following,
-    /// The replica asks a quorum for pre-votes before it begins a ballot.
-    Polling {
-        /// The ballot that the replica will begin if a quorum grants its pre-vote.
-        ballot: Ballot,
-        /// The voters that have granted the pre-vote, including this replica.
-        granted: BTreeSet<Id>,
-    },
-    /// The replica is a candidate, in phase 1: it collects promises.
-    Preparing(Proposer<C>),
-    /// The replica leads, in phase 2: it proposes entries and collects votes.
-    Leading(Leader<C>),
-}
-
-/// The state of a replica.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(bound = "S: StateMachine")]
-pub struct State<S: StateMachine> {
-    /// The part that survives a crash, once it is saved.
-    pub durable: Arc<Durable<S>>,
-    /// The replica's role in elections.
-    pub role: Role<S::Command>,
-    /// The ballot of the leader that the replica follows. The replica has heard from that leader
-    /// since its own election timer last fired. A leader follows its own ballot.
-    pub following: Option<Ballot>,
-    /// The highest ballot that another replica has reported as its promise, counting only ballots
-    /// above this replica's own promise. This replica's next ballot will be higher still.
-    pub outbid: Ballot,
-    /// Whether the replica has sent a `Fetch` since the resend timer last fired. While this is
-    /// true, a heartbeat that shows missing entries does not trigger another `Fetch`.
-    pub fetching: bool,
-    /// How often the resend timer has fired since the last chunk of the incoming snapshot arrived.
-    /// The count stops at the timeout, [`Options::source_patience`].
-    pub stalled: u32,
-    /// The node that sent the last chunk of the incoming snapshot; unknown after a restart.
-    pub source: Option<Id>,
-    /// The snapshot transfers that this replica is sending, by receiving member. A transfer also
-    /// covers the log entries that follow the snapshot.
-    pub serving: BTreeMap<Id, OutgoingTransfer<S>>,
-    /// The applied state: the state machine and the sessions.
-    pub executor: Executor<S>,
-    /// The requests of this node's clients. The field is not renamed to match its type, because
-    /// recorded traces contain the name `gateway`.
-    pub gateway: ClientRequests<S>,
-    /// The latest consistency check that this replica started as the leader. The check compares
-    /// digests of the members' snapshots.
-    #[serde(default)]
-    pub comparison: Option<Comparison<S>>,
-    /// The slot of the snapshot in which this replica's state was found to differ from a quorum's.
-    /// Once this is set, the replica has stopped: it ignores messages and timers.
-    #[serde(default)]
-    pub differs: Option<Slot>,
-}
-
-/// The timers of a replica. They are set by handlers and fire as inputs.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Timer {
-    /// Fires when the replica has heard no leader for the election timeout. At a leader, it starts
-    /// a check that the leader still hears a quorum.
-    Election,
-    /// Fires when it is time to resend messages that may have been lost. One firing of this timer
-    /// is a *resend tick*.
-    Resend,
-    /// Fires once the inputs that have already arrived are handled, so that the requests,
-    /// operations and reads collected meanwhile go out together. Set only while some are waiting.
-    Flush,
-    /// The deadline of the client request with this number has passed.
-    Deadline(u64),
 }
 
 /// The context in which one message or timer is handled: the replica's configuration, its state,

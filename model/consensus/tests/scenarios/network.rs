@@ -140,7 +140,7 @@ fn the_default_options_are_the_documented_ones() {
     assert_eq!((snapshot_every, tail, tail_bytes, kept_bytes), (256, 1024, 64 << 20, 512 << 20));
     assert_eq!((patience, source_patience), (40, 20));
     assert_eq!((shortcuts, flow_control), (true, true));
-    let Configuration { members, sessions_max, replies_max } = Configuration::of_voters(3);
+    let Configuration { members, sessions_max, replies_max, .. } = Configuration::of_voters(3);
     assert_eq!((members.len(), sessions_max, replies_max), (3, 4096, 1024));
 }
 

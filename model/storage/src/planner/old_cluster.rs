@@ -81,7 +81,7 @@ impl OldCluster {
         let running: BTreeSet<usize> = members().map(|answer| answer.node).filter(is_voter).collect();
         let survivor = (!self.is_fenced).then_some(self.survivor);
         let available = running.iter().copied().chain(survivor).map(Into::into).collect();
-        if !running.is_empty() && self.configurations.iter().all(|it| it.is_quorum(&available)) {
+        if !running.is_empty() && self.configurations.iter().all(|it| it.is_majority(&available)) {
             return Err(OldClusterRuns::Quorum(running));
         }
         match members().max_by_key(|answer| answer.decided) {

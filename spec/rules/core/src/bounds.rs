@@ -4,6 +4,8 @@
 #[cfg(feature = "clap")]
 mod parse;
 
+use paxos_consensus::replica::configuration::Quorums;
+
 /// The name of a scope whose bounds were given on the command line or in a file.
 pub const OWN: &str = "own";
 
@@ -17,6 +19,9 @@ pub struct Bounds {
     /// How many of them do not vote [default: 0]
     #[cfg_attr(feature = "clap", arg(long, value_name = "N", value_parser = parse::count))]
     pub learners: Option<u64>,
+    /// How many voters elect a leader, and how many accept a value [default: majorities]
+    #[cfg_attr(feature = "clap", arg(long, value_name = "ELECT,ACCEPT", value_parser = parse::quorums))]
+    pub quorums: Option<Quorums>,
     /// Slots of the log; the first write of a node's clients takes two [default: 2]
     #[cfg_attr(feature = "clap", arg(long, value_name = "N", value_parser = parse::positive))]
     pub slots: Option<u64>,

@@ -157,6 +157,9 @@ pub enum StepKind {
     },
 }
 
+/// A message that a step sends: its receiver, its label and, if it can have no effect, the reason.
+pub type Sent = (String, String, Option<String>);
+
 /// One step of a counterexample.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoryStep {
@@ -171,8 +174,8 @@ pub struct StoryStep {
     pub kind: StepKind,
     /// What changed in the actor, as `field: before → after`.
     pub changes: Vec<String>,
-    /// The messages that the actor sends: receiver and message.
-    pub sends: Vec<(String, String)>,
+    /// Every message that it sends.
+    pub sends: Vec<Sent>,
     /// The rules that this step breaks, each with the reason.
     pub broke: Vec<String>,
 }

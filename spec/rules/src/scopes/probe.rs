@@ -231,7 +231,7 @@ pub(super) fn subsets(nodes: &[usize]) -> impl Iterator<Item = Nodes> {
 pub(super) fn configuration(voters: &[usize], learners: &[usize]) -> Configuration {
     let voters = voters.iter().map(|node| (Id::from(*node), MemberRole::Voter));
     let members = voters.chain(learners.iter().map(|node| (Id::from(*node), MemberRole::Learner))).collect();
-    Configuration { members, sessions_max: 4, replies_max: 4 }
+    Configuration { members, sessions_max: 4, replies_max: 4, ..Configuration::of_voters(0) }
 }
 
 /// Returns the operation that changes the membership to that of `configuration`.

@@ -5,14 +5,13 @@
 
 use super::{ensure_node_exists, item, leak_description, source};
 use crate::cli::{Ballots, Bounds, Events};
-use paxos_consensus::replica::Timer;
 use paxos_consensus::replica::configuration::{Configuration, Role};
 use paxos_consensus::replica::message::{Act, OperationId, SessionId};
 use paxos_consensus::replica::settings::Settings;
 use paxos_rules::properties::participants::{ClientOf, WantOf};
 use paxos_rules::properties::progress::Links;
 use paxos_rules::properties::specified::Specified;
-use paxos_rules::scopes::prefix::SetupStep;
+use paxos_rules::scopes::blocks::raise_level;
 use paxos_rules::scopes::witness::Witness;
 use paxos_rules::scopes::{Losses, ScopeOf};
 use stateright::actor::Id;
@@ -76,18 +75,18 @@ pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<Sc
 pub(crate) fn ask_for_change<M: Specified>(scope: &mut ScopeOf<M>, horizon: u64, before: Members, after: Members) {
     scope.options.horizon = horizon;
     let (sessions_max, replies_max) = scope.sessions;
-    let configuration = Configuration { members: before.into_iter().collect(), sessions_max, replies_max };
+    let configuration = Configuration {
+        members: before.into_iter().collect(),
+        sessions_max,
+        replies_max,
+        ..Configuration::of_voters(0)
+    };
     let settings = Settings { horizon, ..Settings::of_file(&configuration, &scope.options) };
     let raises = ClientOf::Script(vec![item(WantOf::Session, 0), item(WantOf::RaiseLevel(Arc::new(settings)), 0)]);
     let change = Act::ChangeMembers { based_on: FIRST_SLOT, members: after.into_iter().collect() };
     let operator = scope.replicas + scope.clients.len();
     scope.clients.extend([raises, source(0, OperationId { session: SESSION, sequence: 2 }, change)]);
-    scope.prefix = vec![
-        SetupStep::Fire(0, Timer::Election),
-        SetupStep::Admit(operator),
-        SetupStep::Admit(operator),
-        SetupStep::Fire(0, Timer::Resend),
-    ];
+    scope.prefix = raise_level(operator, configuration.members.len());
 }
 
 /// Whether the voters are a majority without node 2.

@@ -25,6 +25,11 @@ pub(super) enum CustomScope<M: Specified> {
 /// error.
 pub(super) fn scope<M: Specified>(bounds: &Bounds, events: &Events) -> Result<CustomScope<M>, String> {
     let of_replicas = |scope| CustomScope::Replicas(Box::new(ScopeOf { default: false, ..scope }));
+    if bounds.quorums.is_some() && *events != Events::default() {
+        return Err(
+            "`quorums` are sizes for fixed voters, so the members cannot change, and no disk can be wiped".into()
+        );
+    }
     let Some(node) = events.wipe else {
         return match (events.rejoin, events.changes_members()) {
             (Some(_), _) => Err("`rejoin` says how a wiped node comes back: name that node with `wipe`".into()),

@@ -1,12 +1,12 @@
 //! Tests user-defined scopes with membership changes and wiped disks, and their option errors.
 
-use crate::cli::{Catalogue, RunOptions, bounds::FileOptions};
+use crate::cli::{Catalogue, RunOptions, subject::ScopeOptions};
 use crate::report::{OWN, ScopeReport, Verdict};
 use crate::scopes::run::Scopes;
 use clap::Parser;
 
 fn own(options: &str) -> Result<Box<dyn Catalogue>, String> {
-    let FileOptions { bounds, events } = FileOptions::parse_from(options.split(' '));
+    let ScopeOptions { bounds, events, .. } = ScopeOptions::parse_from(format!("run {options}").split(' '));
     Scopes.own_with(&bounds, &events)
 }
 

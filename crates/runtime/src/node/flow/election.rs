@@ -188,9 +188,9 @@ fn last_awaited_peer_activity<M: Hosted>(
                 is_disk_working && conditions.is_peer_reachable(*peer) && quiet.is_some_and(|quiet| quiet < timeout)
             };
             let mut alive = leader.contacts.iter().copied().chain([conditions.id]).collect();
-            let has_heard_quorum = members.is_quorum(&alive);
+            let has_heard_quorum = members.is_majority(&alive);
             alive.extend(members.voters().filter(is_busy));
-            (!has_heard_quorum && members.is_quorum(&alive)).then_some(conditions.now)
+            (!has_heard_quorum && members.is_majority(&alive)).then_some(conditions.now)
         }
     }
 }

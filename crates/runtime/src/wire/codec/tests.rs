@@ -60,7 +60,7 @@ fn settings() -> impl Strategy<Value = std::sync::Arc<Settings>> {
     (members, numbers).prop_map(|(members, (level, since, sessions_max, replies_max, window, snapshot_every))| {
         let role = |is_voter| if is_voter { Role::Voter } else { Role::Learner };
         let members = members.into_iter().map(|(node, is_voter)| (node, role(is_voter))).collect();
-        let configuration = Configuration { members, sessions_max, replies_max };
+        let configuration = Configuration { members, sessions_max, replies_max, ..Configuration::of_voters(0) };
         let settings = Settings::of_file(&configuration, &Options::default());
         let registered = vec![(Id::from(window as usize % 9), registration(&format!("{since}")))];
         Settings { level, since, window, snapshot_every, registered, ..settings }.into()

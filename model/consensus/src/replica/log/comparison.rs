@@ -51,7 +51,7 @@ impl<S: StateMachine> Comparison<S> {
     pub fn has_quorum_agreement(&self, members: &Configuration) -> Option<bool> {
         let mut by_digest: BTreeMap<u64, BTreeSet<Id>> = BTreeMap::new();
         self.digests.iter().for_each(|(node, digest)| _ = by_digest.entry(*digest).or_default().insert(*node));
-        let has_quorum = by_digest.values().any(|nodes| members.is_quorum(nodes));
+        let has_quorum = by_digest.values().any(|nodes| members.is_majority(nodes));
         (has_quorum || by_digest.len() > 1).then_some(has_quorum)
     }
 }
@@ -183,7 +183,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             |digest: u64| digests.iter().filter(move |(_, other)| **other == digest).map(|(node, _)| *node);
         let configurations = self.all_configurations();
         let configuration = configurations.at(slot);
-        let is_agreed = |digest: &&u64| configuration.is_quorum(&nodes_with(**digest).collect::<BTreeSet<Id>>());
+        let is_agreed = |digest: &&u64| configuration.is_majority(&nodes_with(**digest).collect::<BTreeSet<Id>>());
         let Some(agreed) = digests.values().find(is_agreed).copied() else { return };
         for (node, _) in digests.iter().filter(|(_, digest)| **digest != agreed) {
             if *node == self.id {

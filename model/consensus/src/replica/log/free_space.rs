@@ -56,6 +56,44 @@ pub struct Credit {
     pub bytes: u64,
 }
 
+/// A node's report of its free space to its peers. For compatibility between releases, new fields
+/// may only be added at the end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Report {
+    /// The disk space that the node has reserved for new entries.
+    pub credit: Credit,
+    /// The node's space for new values, in bytes; see [`FreeSpace::free`].
+    pub free: u64,
+    /// The largest amount of free space, in bytes, that a quorum of voters has: see
+    /// [`SpaceReports::quorum_free_space`]. Only a leader sets this field.
+    pub free_at_quorum: u64,
+}
+
+/// The disk space that this node has promised to the leader, in its current report and in earlier
+/// ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct GrantedSpaceCredit {
+    /// The free-space report that this node attaches to its outgoing messages.
+    pub report: Report,
+    /// The space that the node has promised, including what remains of earlier promises. The node
+    /// must store the entries that fit within it, even if its disk has filled up since.
+    pub owed_credit: Credit,
+}
+
+/// The latest free-space report of each node that was heard recently, including this node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct SpaceReports {
+    latest: BTreeMap<Id, Report>,
+    /// The nodes that have reported since the last call of [`SpaceReports::forget_silent_nodes`].
+    recent_reporters: BTreeSet<Id>,
+    /// A cache of the sizes of recent entries. Each size is needed many times, and possibly after
+    /// the entry was truncated from the log.
+    entry_sizes: BTreeMap<Slot, u64>,
+    /// The ballot in which this replica was the leader when it cached `entry_sizes`. The cache is
+    /// cleared when the ballot changes.
+    ballot: Ballot,
+}
+
 impl Credit {
     /// Returns how many of the reserved bytes remain after subtracting the log entries from slot
     /// `self.from` up to but excluding `end`. `value` is the durable state that holds the log.
@@ -76,19 +114,6 @@ impl Credit {
     }
 }
 
-/// A node's report of its free space to its peers. For compatibility between releases, new fields
-/// may only be added at the end.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Report {
-    /// The disk space that the node has reserved for new entries.
-    pub credit: Credit,
-    /// The node's space for new values, in bytes; see [`FreeSpace::free`].
-    pub free: u64,
-    /// The largest amount of free space, in bytes, that a quorum of voters has: see
-    /// [`SpaceReports::quorum_free_space`]. Only a leader sets this field.
-    pub free_at_quorum: u64,
-}
-
 impl Report {
     /// A report of unlimited space. It is assumed for a node that sends no reports, such as a node
     /// that runs an earlier release.
@@ -100,17 +125,6 @@ impl Report {
         use Message::{Accepted, Heartbeat, HeartbeatAck, Promise};
         matches!(message, Promise { .. } | Accepted { .. } | Heartbeat { .. } | HeartbeatAck { .. })
     }
-}
-
-/// The disk space that this node has promised to the leader, in its current report and in earlier
-/// ones.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct GrantedSpaceCredit {
-    /// The free-space report that this node attaches to its outgoing messages.
-    pub report: Report,
-    /// The space that the node has promised, including what remains of earlier promises. The node
-    /// must store the entries that fit within it, even if its disk has filled up since.
-    pub owed_credit: Credit,
 }
 
 impl GrantedSpaceCredit {
@@ -161,20 +175,6 @@ fn bytes_of_replaced_votes<S: StateMachine>(before: &Durable<S>, stored: &Durabl
     let end = before.accepted.get_max().map_or(0, |(last, _)| stored.first().min(last + 1));
     let slots = (before.decided..end).filter(|slot| before.accepted.get(slot) == Some(&stored.promised));
     slots.filter_map(|slot| Some(entry_bytes::<S>(before.log.get(&slot)?) as u64)).sum()
-}
-
-/// The latest free-space report of each node that was heard recently, including this node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct SpaceReports {
-    latest: BTreeMap<Id, Report>,
-    /// The nodes that have reported since the last call of [`SpaceReports::forget_silent_nodes`].
-    recent_reporters: BTreeSet<Id>,
-    /// A cache of the sizes of recent entries. Each size is needed many times, and possibly after
-    /// the entry was truncated from the log.
-    entry_sizes: BTreeMap<Slot, u64>,
-    /// The ballot in which this replica was the leader when it cached `entry_sizes`. The cache is
-    /// cleared when the ballot changes.
-    ballot: Ballot,
 }
 
 impl SpaceReports {
@@ -255,7 +255,7 @@ fn largest_amount_at_quorum(voters: &Configuration, mut amount: impl FnMut(Id) -
     let mut top_voters = BTreeSet::new();
     amounts.into_iter().rev().find_map(|(amount, node)| {
         top_voters.insert(node);
-        voters.is_quorum(&top_voters).then_some(amount)
+        voters.is_majority(&top_voters).then_some(amount)
     })
 }
 

@@ -28,29 +28,6 @@ pub enum Entry<C: Value> {
     Batch(Arc<[Operation<C>]>),
 }
 
-impl<C: Value> PartialEq for Entry<C> {
-    /// Compares the pointers of two batches first, and their contents only if the pointers differ.
-    /// Clones of a batch share one pointer, so most comparisons end there. This matters because
-    /// each save compares the log with a clone of the log, and entries can be long.
-    fn eq(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Entry::Noop, Entry::Noop) => true,
-            (Entry::Batch(own), Entry::Batch(others)) => Arc::ptr_eq(own, others) || own == others,
-            (Entry::Noop, Entry::Batch(_)) | (Entry::Batch(_), Entry::Noop) => false,
-        }
-    }
-}
-
-impl<C: Value> Entry<C> {
-    /// The operations of the entry, in order; a no-op has none.
-    pub fn operations(&self) -> &[Operation<C>] {
-        match self {
-            Entry::Noop => &[],
-            Entry::Batch(operations) => operations,
-        }
-    }
-}
-
 /// The ID of a session: the position in the log of the operation that opened it. So no ID is ever
 /// used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -61,12 +38,6 @@ pub struct SessionId {
     pub position: u32,
 }
 
-impl fmt::Debug for SessionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "s{}.{}", self.slot, self.position)
-    }
-}
-
 /// The ID of an operation in a session. It stays the same however often the operation is sent,
 /// forwarded or proposed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -75,12 +46,6 @@ pub struct OperationId {
     pub session: SessionId,
     /// The number of the operation in its session, from 1.
     pub sequence: u64,
-}
-
-impl fmt::Debug for OperationId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}#{}", self.session, self.sequence)
-    }
 }
 
 /// Identifies an operation. Two operations with equal keys are the same one.
@@ -126,6 +91,103 @@ pub enum Operation<C: Value> {
         /// What the operation does, such as applying a command or changing the members.
         act: Act<C>,
     },
+}
+
+/// An action that can be performed in a session.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(bound = "C: Value")]
+pub enum Act<C: Value> {
+    /// Opens a session for a client that numbers its operations itself.
+    OpenSession,
+    /// Ends a client's session, so that no further operation in it is applied. A node's own session
+    /// is left open. The result is always `Done::Expired`, even if the session is a node's or does
+    /// not exist.
+    ExpireSession(SessionId),
+    /// Ends each client session whose last use was in a slot before the given one.
+    ExpireUnused(Slot),
+    /// Applies a command to the state machine.
+    Apply(C),
+    /// Raises the cluster's feature level (protocol version) by one, and installs the given
+    /// replicated settings; see [`crate::replica::settings`].
+    RaiseLevel(Arc<Settings>),
+    /// Changes the listed settings atomically, with effect from the next slot. If one change is
+    /// invalid, none is made.
+    ChangeSettings(Vec<Change>),
+    /// Changes the membership, with effect from a later slot; see [`crate::replica::members`].
+    ChangeMembers {
+        /// Identifies the settings that this change is based on, by the slot at which those
+        /// settings took effect. If the settings have changed since, this change is refused.
+        based_on: Slot,
+        /// The complete new membership: each member with its role.
+        members: Vec<(Id, Role)>,
+    },
+    /// Records a member's addresses, its disk ID, and whether it is to be promoted; see
+    /// [`crate::replica::registration`].
+    Register {
+        /// Identifies the settings that this registration is based on, by the slot at which those
+        /// settings took effect. If the settings have changed since, the registration is refused.
+        based_on: Slot,
+        /// The member whose addresses and disk ID are recorded.
+        node: Id,
+        /// The member's addresses, disk ID and promotion flag. They are behind a pointer to keep
+        /// operations small, because a batch holds many operations.
+        registration: Arc<Registration>,
+    },
+}
+
+/// The result of an [`Act`]. The session keeps it until the client has acknowledged it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(bound = "R: Value")]
+pub enum Done<R: Value> {
+    /// The session was opened, and has this ID.
+    Opened(SessionId),
+    /// The result of [`Act::ExpireSession`] and [`Act::ExpireUnused`]: the sessions have ended.
+    Expired,
+    /// The command was applied, and this is its reply.
+    Applied(R),
+    /// The feature level was raised, or settings were changed.
+    Set {
+        /// Whether the change was allowed. If not, nothing has changed.
+        allowed: bool,
+        /// The replicated settings after this operation. `None` at feature level 0, where the log
+        /// holds no settings.
+        settings: Option<Arc<Settings>>,
+    },
+}
+
+impl<C: Value> PartialEq for Entry<C> {
+    /// Compares the pointers of two batches first, and their contents only if the pointers differ.
+    /// Clones of a batch share one pointer, so most comparisons end there. This matters because
+    /// each save compares the log with a clone of the log, and entries can be long.
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Entry::Noop, Entry::Noop) => true,
+            (Entry::Batch(own), Entry::Batch(others)) => Arc::ptr_eq(own, others) || own == others,
+            (Entry::Noop, Entry::Batch(_)) | (Entry::Batch(_), Entry::Noop) => false,
+        }
+    }
+}
+
+impl<C: Value> Entry<C> {
+    /// The operations of the entry, in order; a no-op has none.
+    pub fn operations(&self) -> &[Operation<C>] {
+        match self {
+            Entry::Noop => &[],
+            Entry::Batch(operations) => operations,
+        }
+    }
+}
+
+impl fmt::Debug for SessionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "s{}.{}", self.slot, self.position)
+    }
+}
+
+impl fmt::Debug for OperationId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}#{}", self.session, self.sequence)
+    }
 }
 
 impl<C: Value> Operation<C> {
@@ -197,48 +259,6 @@ pub(crate) fn count_within_byte_limit(sizes: impl Iterator<Item = usize>, bytes_
     sizes.enumerate().take_while(fits).count()
 }
 
-/// An action that can be performed in a session.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(bound = "C: Value")]
-pub enum Act<C: Value> {
-    /// Opens a session for a client that numbers its operations itself.
-    OpenSession,
-    /// Ends a client's session, so that no further operation in it is applied. A node's own session
-    /// is left open. The result is always `Done::Expired`, even if the session is a node's or does
-    /// not exist.
-    ExpireSession(SessionId),
-    /// Ends each client session whose last use was in a slot before the given one.
-    ExpireUnused(Slot),
-    /// Applies a command to the state machine.
-    Apply(C),
-    /// Raises the cluster's feature level (protocol version) by one, and installs the given
-    /// replicated settings; see [`crate::replica::settings`].
-    RaiseLevel(Arc<Settings>),
-    /// Changes the listed settings atomically, with effect from the next slot. If one change is
-    /// invalid, none is made.
-    ChangeSettings(Vec<Change>),
-    /// Changes the membership, with effect from a later slot; see [`crate::replica::members`].
-    ChangeMembers {
-        /// Identifies the settings that this change is based on, by the slot at which those
-        /// settings took effect. If the settings have changed since, this change is refused.
-        based_on: Slot,
-        /// The complete new membership: each member with its role.
-        members: Vec<(Id, Role)>,
-    },
-    /// Records a member's addresses, its disk ID, and whether it is to be promoted; see
-    /// [`crate::replica::registration`].
-    Register {
-        /// Identifies the settings that this registration is based on, by the slot at which those
-        /// settings took effect. If the settings have changed since, the registration is refused.
-        based_on: Slot,
-        /// The member whose addresses and disk ID are recorded.
-        node: Id,
-        /// The member's addresses, disk ID and promotion flag. They are behind a pointer to keep
-        /// operations small, because a batch holds many operations.
-        registration: Arc<Registration>,
-    },
-}
-
 impl<C: Value> Act<C> {
     /// The feature level (protocol version) that introduced this variant of `Act`. A node must
     /// support that level to decode the variant, whether from a message or from its disk.
@@ -248,24 +268,4 @@ impl<C: Value> Act<C> {
             Act::RaiseLevel(_) | Act::ChangeSettings(_) | Act::ChangeMembers { .. } | Act::Register { .. } => 1,
         }
     }
-}
-
-/// The result of an [`Act`]. The session keeps it until the client has acknowledged it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(bound = "R: Value")]
-pub enum Done<R: Value> {
-    /// The session was opened, and has this ID.
-    Opened(SessionId),
-    /// The result of [`Act::ExpireSession`] and [`Act::ExpireUnused`]: the sessions have ended.
-    Expired,
-    /// The command was applied, and this is its reply.
-    Applied(R),
-    /// The feature level was raised, or settings were changed.
-    Set {
-        /// Whether the change was allowed. If not, nothing has changed.
-        allowed: bool,
-        /// The replicated settings after this operation. `None` at feature level 0, where the log
-        /// holds no settings.
-        settings: Option<Arc<Settings>>,
-    },
 }

@@ -8,5 +8,6 @@ pub mod level;
 pub mod members;
 pub mod recovery;
 pub mod registration;
+mod schedule;
 pub mod settings;
 mod unlisted;

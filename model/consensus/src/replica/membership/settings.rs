@@ -200,7 +200,7 @@ mod configuration_list {
 
     pub(crate) fn serialize<S: Serializer>(configurations: &Configurations, to: S) -> Result<S::Ok, S::Error> {
         let list = |(from, configuration): (Slot, &Configuration)| -> SerializedConfiguration {
-            let Configuration { members, sessions_max, replies_max } = configuration;
+            let Configuration { members, sessions_max, replies_max, quorums: _ } = configuration;
             (from, members.iter().map(|(node, role)| (*node, *role)).collect(), *sessions_max, *replies_max)
         };
         configurations.iter().map(list).collect::<Vec<_>>().serialize(to)
@@ -209,7 +209,15 @@ mod configuration_list {
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Configurations, D::Error> {
         let configuration_list = Vec::<SerializedConfiguration>::deserialize(from)?;
         let configuration = |(from, members, sessions_max, replies_max): SerializedConfiguration| {
-            (from, Configuration { members: members.into_iter().collect(), sessions_max, replies_max })
+            (
+                from,
+                Configuration {
+                    members: members.into_iter().collect(),
+                    sessions_max,
+                    replies_max,
+                    quorums: Default::default(),
+                },
+            )
         };
         Configurations::from_schedule(configuration_list.into_iter().map(configuration))
             .ok_or_else(|| serde::de::Error::custom("the settings list no members for slot 0"))

@@ -153,7 +153,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Starts phase 1 of Paxos if a quorum has granted its pre-votes.
     fn prepare_if_pre_vote_won(&mut self) {
         if let Role::Polling { granted, .. } = &self.state.role
-            && self.all_configurations().is_quorum_over(self.undecided_slots(), granted)
+            && self.all_configurations().can_elect_over(self.undecided_slots(), granted)
         {
             CoveragePoint::PreVoteWon.hit();
             self.start_prepare_phase();

@@ -69,12 +69,12 @@ pub struct Leader<C: Value> {
 
 impl<C: Value> Leader<C> {
     /// Whether this leader, node `id`, has heard from a quorum since its election timer last fired.
-    /// It needs a quorum of every configuration in which it proposes.
+    /// It needs an accepting quorum of every configuration in which it proposes.
     pub fn heard_quorum(&self, id: Id, configurations: &Configurations) -> bool {
         let mut heard = self.contacts.clone();
         heard.insert(id);
         let first = self.proposals.first_key_value().map_or(self.next, |(slot, _)| *slot);
-        configurations.is_quorum_over(first..self.next + 1, &heard)
+        configurations.over(first..self.next + 1).all(|configuration| configuration.can_accept(&heard))
     }
 }
 

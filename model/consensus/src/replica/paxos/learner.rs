@@ -52,7 +52,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let mut has_decided = false;
         while let Role::Leading(leader) = &self.state.role {
             let chosen =
-                |slot: Slot, proposal: &Proposal<_>| self.all_configurations().at(slot).is_quorum(&proposal.votes);
+                |slot: Slot, proposal: &Proposal<_>| self.all_configurations().at(slot).can_accept(&proposal.votes);
             let slot = self.state.durable.decided;
             match leader.proposals.get(&slot) {
                 Some(proposal) if chosen(slot, proposal) => {

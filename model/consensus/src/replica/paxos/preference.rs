@@ -39,6 +39,46 @@ pub struct LogPosition {
     end: Slot,
 }
 
+/// What a node tells one peer about its log. Other releases read this type, so it never changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogReport {
+    /// The sender's position.
+    pub position: LogPosition,
+    /// Whether the sender asks the receiver to let it win the next election.
+    pub claims_precedence: bool,
+}
+
+/// What a node knows about the log of one peer. Peers of a release without reports have none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PeerLog {
+    /// The peer's node number.
+    pub peer: Id,
+    /// The peer's last report, or `None` if there is no recent one, as after a restart or a
+    /// partition.
+    pub report: Option<LogReport>,
+    /// Whether messages get through to and from the peer.
+    pub is_reachable: bool,
+}
+
+/// A pre-vote that a node has received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GrantedPreVote {
+    /// The voter that has granted it.
+    pub voter: Id,
+    /// The ballot for which it was granted.
+    pub ballot: Ballot,
+    /// When it arrived, as the time since any fixed moment.
+    pub at: Duration,
+}
+
+/// Tracks how long one replica has left the election to its peers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ElectionPreference {
+    waited: Duration,
+    /// When the replica last ignored a pre-vote, and its first undecided slot at that time.
+    last_ignored: Option<(Duration, Slot)>,
+}
+
 impl LogPosition {
     fn of<S: StateMachine>(durable: &Durable<S>) -> LogPosition {
         let end = durable.accepted.get_max().map_or(durable.decided, |(slot, _)| slot + 1);
@@ -56,15 +96,6 @@ impl LogPosition {
         let missing = other.log.range(self.decided..).filter(|(slot, _)| is_missing(**slot));
         missing.map(|(_, entry)| entry_bytes::<S>(entry)).sum::<usize>() > LAG_BYTES_MAX
     }
-}
-
-/// What a node tells one peer about its log. Other releases read this type, so it never changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogReport {
-    /// The sender's position.
-    pub position: LogPosition,
-    /// Whether the sender asks the receiver to let it win the next election.
-    pub claims_precedence: bool,
 }
 
 impl LogReport {
@@ -89,18 +120,6 @@ impl LogReport {
     }
 }
 
-/// What a node knows about the log of one peer. Peers of a release without reports have none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PeerLog {
-    /// The peer's node number.
-    pub peer: Id,
-    /// The peer's last report, or `None` if there is no recent one, as after a restart or a
-    /// partition.
-    pub report: Option<LogReport>,
-    /// Whether messages get through to and from the peer.
-    pub is_reachable: bool,
-}
-
 impl PeerLog {
     /// Whether a node at `own` should leave the election to this peer. `has_granted` says whether
     /// the peer has granted that node a pre-vote, which proves that the two reach each other.
@@ -114,25 +133,6 @@ impl PeerLog {
             None => has_granted,
         }
     }
-}
-
-/// A pre-vote that a node has received.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GrantedPreVote {
-    /// The voter that has granted it.
-    pub voter: Id,
-    /// The ballot for which it was granted.
-    pub ballot: Ballot,
-    /// When it arrived, as the time since any fixed moment.
-    pub at: Duration,
-}
-
-/// Tracks how long one replica has left the election to its peers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ElectionPreference {
-    waited: Duration,
-    /// When the replica last ignored a pre-vote, and its first undecided slot at that time.
-    last_ignored: Option<(Duration, Slot)>,
 }
 
 impl ElectionPreference {
@@ -151,7 +151,7 @@ impl ElectionPreference {
         let mut granted = granted.clone();
         granted.insert(pre_vote.voter);
         let configurations = state.executor.configurations(&replica.configurations);
-        let would_win = *ballot == pre_vote.ballot && configurations.is_quorum_over(decided..Slot::MAX, &granted);
+        let would_win = *ballot == pre_vote.ballot && configurations.can_elect_over(decided..Slot::MAX, &granted);
         let own = LogPosition::of(&state.durable);
         if !would_win || !peers.iter().any(|it| it.has_precedence(own, granted.contains(&it.peer))) {
             return false;

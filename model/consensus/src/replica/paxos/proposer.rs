@@ -139,7 +139,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let Role::Preparing(proposer) = &self.state.role else {
             return;
         };
-        if !self.all_configurations().is_quorum_over(self.undecided_slots(), &proposer.promised) {
+        if !self.all_configurations().can_elect_over(self.undecided_slots(), &proposer.promised) {
             return;
         }
         let decided = self.state.durable.decided;

@@ -97,10 +97,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 .map(|(node, _)| *node)
                 .collect();
             confirmed.insert(self.id);
-            // `confirmed` must be a quorum of the configuration of `slot`, the read index. (The
-            // empty range stands for that one slot.) A later leader needs promises from a quorum of
-            // the same configuration, so the two quorums intersect.
-            if !self.all_configurations().is_quorum_over(*slot..*slot, &confirmed) {
+            // `slot` is the read index. A later leader needs promises from an electing quorum of
+            // the same slot, which shares a voter with every accepting one.
+            if !self.all_configurations().at(*slot).can_accept(&confirmed) {
                 return;
             }
             CoveragePoint::ReadConfirmed.hit();

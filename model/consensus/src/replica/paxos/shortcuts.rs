@@ -98,7 +98,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     fn forms_quorum_with_peer(&self, peer: Id, slot: Slot) -> bool {
-        self.all_configurations().at(slot).is_quorum(&[self.id, peer].into())
+        self.all_configurations().at(slot).can_accept(&[self.id, peer].into())
     }
 
     /// Returns the leader's state, if this replica leads and may let a follower answer after a

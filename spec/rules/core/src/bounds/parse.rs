@@ -1,6 +1,6 @@
 //! Parses the value of each bound, as given on the command line or in a file.
 
-use super::{Ballots, Crashes, TimerNames};
+use super::{Ballots, Crashes, Quorums, TimerNames};
 
 /// The maximum number of replicas.
 const REPLICAS_MAX: usize = 7;
@@ -28,6 +28,13 @@ pub(super) fn ballots(text: &str) -> Result<Ballots, String> {
         .map(|count| count.trim().parse::<u8>().ok().filter(|count| u64::from(*count) <= COUNT_MAX));
     let all: Option<Vec<u8>> = counts.collect();
     all.filter(|all| all.len() <= REPLICAS_MAX).map(Ballots).ok_or("give a number for each replica, as in 1,1,0".into())
+}
+
+pub(super) fn quorums(text: &str) -> Result<Quorums, String> {
+    let sizes = text.split_once(SEPARATORS).and_then(|(electing, accepting)| {
+        Some(Quorums::Sizes { electing: replicas(electing.trim()).ok()?, accepting: replicas(accepting.trim()).ok()? })
+    });
+    sizes.ok_or(format!("give two numbers from 1 to {REPLICAS_MAX}, as in 4,2: four voters elect, and two accept"))
 }
 
 pub(super) fn crashes(text: &str) -> Result<Crashes, String> {

@@ -40,7 +40,7 @@ pub use facts::{ClauseFacts, Facts, Topic, forgotten};
 use super::refines;
 use crate::collections::{VecSet, collect};
 use crate::refinement::invariant::{DECIDED_IS_CHOSEN, clauses};
-use crate::refinement::protocol::{Domain, majorities};
+use crate::refinement::protocol::{Domain, SmallestQuorums};
 use facts::Value;
 use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::configuration::Configuration;
@@ -127,7 +127,9 @@ fn first_broken(
     let ballots: VecSet<Ballot> = known.proposals.iter().map(|(ballot, ..)| ballot.before()).chain(voted).collect();
     let quorums = match all.ruling.as_slice() {
         [] => refines::quorums_always(configuration),
-        ruling => collect(ruling.iter().map(|(from, voters)| (*from, majorities(voters)))),
+        ruling => {
+            collect(ruling.iter().map(|(from, voters)| (*from, SmallestQuorums::of(voters, configuration.quorums))))
+        }
     };
     let domain = Domain::of_quorums(quorums, ballots.into_iter().collect(), 0..end);
     // If the history drops votes, this clause cannot be checked. The quorum for a chosen value was

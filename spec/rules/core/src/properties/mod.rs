@@ -17,6 +17,7 @@ pub mod bounds;
 pub mod checked_machine;
 pub mod effect;
 pub(crate) mod events;
+pub mod harm;
 pub(crate) mod inputs;
 pub mod invariant;
 pub mod logged_settings;

@@ -7,7 +7,7 @@
 use super::audit::{EntryOf, Tagged};
 use super::sequential::{OpOf, RetOf};
 use super::specified::Specified;
-use crate::refinement::protocol::majorities;
+use crate::refinement::protocol::SmallestQuorums;
 use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::configuration::Configuration;
@@ -49,6 +49,8 @@ pub struct RecordOf<M: Specified> {
     pub proposals: BTreeSet<(Slot, Ballot, EntryOf<M>)>,
     /// The values chosen in each slot.
     pub chosen: BTreeMap<Slot, BTreeSet<EntryOf<M>>>,
+    /// The first entry that any replica has decided in each slot, whether or not it is chosen.
+    pub first_decisions: BTreeMap<Slot, EntryOf<M>>,
     /// A digest of the applied state after each number of applied slots.
     pub applied: BTreeMap<Slot, u64>,
     /// The requests and answers that `linearizable` checks.
@@ -72,6 +74,7 @@ impl<M: Specified> RecordOf<M> {
             votes: BTreeMap::new(),
             proposals: BTreeSet::new(),
             chosen: BTreeMap::new(),
+            first_decisions: BTreeMap::new(),
             applied: BTreeMap::new(),
             history: LinearizabilityTester::new(M::Sequential::default()),
             operations: BTreeMap::new(),
@@ -178,11 +181,9 @@ impl<M: Specified> RecordOf<M> {
     }
 }
 
-/// Whether `voters` include a majority of the configuration's voters. This avoids the replica's own
-/// quorum code, so that a bug in that code cannot hide itself.
+/// Whether `voters` include an accepting quorum.
 fn is_quorum(voters: &BTreeSet<Id>, configuration: &Configuration) -> bool {
-    let all: Vec<Id> = configuration.voters().collect();
-    majorities(&all).iter().any(|quorum| quorum.is_subset(voters))
+    SmallestQuorums::of_configuration(configuration).accepting.iter().any(|quorum| quorum.is_subset(voters))
 }
 
 fn thread(client: Id) -> u8 {

@@ -16,10 +16,11 @@ use paxos_consensus::replica::message::{Done, Message, Outcome, OutcomeOf, Reque
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u32)]
 pub enum Rule {
-    /// `agreement`: at most one value is chosen in each slot. A value is chosen once a quorum has
-    /// voted for it in one ballot.
+    /// `agreement`: no two replicas ever decide different entries in a slot, and at most one value
+    /// is chosen there. A value is chosen once an accepting quorum has voted for it in one ballot.
     ///
-    /// The votes are counted as they are cast, regardless of what the replicas consider decided.
+    /// The first half needs no notion of a quorum. The second counts votes as they are cast, so it
+    /// fails earlier, and also where no vote is delivered.
     Agreement,
     /// `decided-is-chosen`: a replica treats a value as decided only if the value is chosen.
     ///
@@ -141,7 +142,7 @@ impl Rule {
     ];
 
     /// The name of the property.
-    pub fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Rule::Agreement => "agreement",
             Rule::DecidedIsChosen => "decided-is-chosen",

@@ -58,6 +58,9 @@ pub struct StepChecker<M: Specified = Kv> {
     /// Whether the recorded history drops a value's votes and proposals once the value is chosen.
     /// This reduces the number of states: see [`RecordOf::vote`].
     pub collapse: bool,
+    /// Whether `agreement` also counts votes. The search for harm turns this off, because a changed
+    /// protocol may have quorums that the checker does not know.
+    pub counts_votes: bool,
 }
 
 /// Identifies a request by its client and the number that the client gave it.
@@ -75,7 +78,7 @@ impl<M: Specified> StepChecker<M> {
         let mut after = record.clone();
         let mut broken = Vec::new();
         self.observe_votes(&mut after, effect, &mut broken);
-        self.observe_decisions(&after, effect, &mut broken);
+        self.observe_decisions(&mut after, effect, &mut broken);
         self.observe_applied(&mut after, effect, &mut broken);
         self.observe_clients(&mut after, effect, &mut broken);
         if let Some(tag) = after.refused.intersection(&after.performed).next() {
@@ -201,7 +204,7 @@ impl<M: Specified> StepChecker<M> {
                 broken.push((Rule::LevelIsSupported, why));
             }
         }
-        if record.disagrees() {
+        if self.counts_votes && record.disagrees() {
             // `disagreement` names the two values. It needs all steps of the run.
             broken.push((Rule::Agreement, "two values are chosen in one slot".into()));
         }
@@ -214,6 +217,9 @@ impl<M: Specified> StepChecker<M> {
     /// function counts the votes again from `effects`, which must cover the run from its first
     /// step.
     pub fn disagreement(&self, effects: impl IntoIterator<Item = Effect<M>>) -> Option<String> {
+        if !self.counts_votes {
+            return None;
+        }
         let mut record = RecordOf::new(false);
         for effect in effects {
             let logged = self.logged(&record);
@@ -232,7 +238,7 @@ impl<M: Specified> StepChecker<M> {
         Some(format!("in slot {slot} `{one}` was chosen at ballot {first}, `{other}` was chosen at ballot {second}"))
     }
 
-    fn observe_decisions(&self, record: &RecordOf<M>, effect: &Effect<M>, broken: &mut Vec<(Rule, String)>) {
+    fn observe_decisions(&self, record: &mut RecordOf<M>, effect: &Effect<M>, broken: &mut Vec<(Rule, String)>) {
         let node = usize::from(effect.node);
         for (slot, entry) in &effect.decided {
             let Some(entry) = entry else {
@@ -242,6 +248,12 @@ impl<M: Specified> StepChecker<M> {
                 }
                 continue;
             };
+            let first = record.first_decisions.entry(*slot).or_insert_with(|| entry.clone());
+            if first != entry {
+                let [first, entry] = display::contrast([first, entry], display::entry::<AuditOf<M>>);
+                let why = format!("node {node} decides `{entry}` in slot {slot}, where `{first}` was decided before");
+                broken.push((Rule::Agreement, why));
+            }
             if !record.chosen.get(slot).is_some_and(|values| values.contains(entry)) {
                 let entry = display::entry::<AuditOf<M>>(entry);
                 let why = format!("node {node} decides `{entry}` in slot {slot}, and no quorum voted for it");

@@ -3,10 +3,11 @@
 #![allow(clippy::disallowed_types, reason = "the order of a set of states does not matter")]
 
 use super::invariant::clauses;
-use super::protocol::{Action, Domain, Protocol, majorities};
+use super::protocol::{Action, Domain, Protocol, SmallestQuorums};
 use crate::collections::{VecSet, collect};
 use crate::scopes::sequences::Commands;
 use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Quorums;
 use stateright::actor::Id;
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
@@ -95,7 +96,13 @@ impl Instance {
     pub fn domain(&self, state: &Protocol<u8>) -> Domain {
         let ballots = (1..=self.ballots).map(|round| Ballot { round, node: Id::from(0) }).collect();
         let quorums = |members: &VecSet<&BTreeSet<Id>>| {
-            members.iter().flat_map(|members| majorities(&members.iter().copied().collect::<Vec<_>>())).collect()
+            let mut all = SmallestQuorums::default();
+            for members in members.iter() {
+                let own = SmallestQuorums::of(&members.iter().copied().collect::<Vec<_>>(), Quorums::Majorities);
+                all.electing.extend(own.electing);
+                all.accepting.extend(own.accepting);
+            }
+            all
         };
         let quorums = collect((0..).zip(self.members_at(&state.decided).iter().map(quorums)));
         Domain::of_quorums(quorums, ballots, 0..self.slots)

@@ -24,14 +24,20 @@ pub fn clauses<V: Clone + Ord>() -> [(&'static str, Clause<V>); 14] {
                         let against = |node| other.is_none_or(|other| !p.voted(node, *c, *slot, other));
                         quorum.iter().any(|node| p.promised(*node) > *c && against(*node))
                     };
-                    domain.quorums_at(*slot).iter().all(|quorum| others.iter().all(|other| safe(quorum, *other)))
+                    domain
+                        .quorums_at(*slot)
+                        .accepting
+                        .iter()
+                        .all(|quorum| others.iter().all(|other| safe(quorum, *other)))
                 })
             })
         }),
         ("OneProposal", |p, _| {
             p.proposals.iter().all(|(ballot, slot, value)| p.proposed(*ballot, *slot).all(|other| other == value))
         }),
-        ("ProposalIsRuled", |p, domain| p.proposals.iter().all(|(_, slot, _)| !domain.quorums_at(*slot).is_empty())),
+        ("ProposalIsRuled", |p, domain| {
+            p.proposals.iter().all(|(_, slot, _)| !domain.quorums_at(*slot).electing.is_empty())
+        }),
         ("VoteIsProposed", |p, _| {
             p.votes.iter().all(|(ballot, slot, value, _)| p.proposals.contains(&(*ballot, *slot, value.clone())))
         }),
@@ -69,4 +75,32 @@ pub fn clauses<V: Clone + Ord>() -> [(&'static str, Clause<V>); 14] {
             p.log.values().all(|log| (0..).zip(log).all(|(slot, value)| p.decided.contains(&(slot, value.clone()))))
         }),
     ]
+}
+
+/// Says what is wrong in a state that violates the clause `name`, and why that matters.
+pub fn meaning_of_violation(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "ProposalIsSafe" => {
+            "A leader has proposed a value, although an accepting quorum has chosen another in a lower ballot, or \
+             still could. Its promises must come from nodes that overlap every accepting quorum, and it must adopt \
+             the highest vote that they report."
+        }
+        "OneProposal" => "One ballot has two proposals in a slot, so votes for different values count together.",
+        "ProposalIsRuled" => "A leader has proposed in a slot whose members are not decided yet.",
+        "VoteIsProposed" => "A node has voted for a value that the leader of that ballot did not propose.",
+        "VoteIsPromised" => "A node has voted in a ballot above its stored promise, so it may vote in a lower one.",
+        "AcceptedIsVote" => "A node stores a vote that it never cast, and would report it to the next leader.",
+        "AcceptedIsLatest" => "A node no longer stores its latest vote in an undecided slot, so no leader hears of it.",
+        "AcceptedIsOpen" => "A node stores a vote in a slot that it has stored as decided.",
+        "ReportIsPromised" => "A node has sent a promise that it does not store, so it may vote in a lower ballot.",
+        "ReportIsVote" => "A promise reports a vote that its sender never cast.",
+        "ReportIsLatest" => "A promise leaves out its sender's latest vote, so the leader may miss a chosen value.",
+        DECIDED_IS_CHOSEN => "A node or a message calls a value decided, although no accepting quorum voted for it.",
+        "MarkedIsDecided" => {
+            "A leader announces a slot as decided, although its own proposal there is not. Its followers would \
+             decide that proposal."
+        }
+        "LogIsDecided" => "A node stores a value as decided that nobody has decided.",
+        _ => return None,
+    })
 }

@@ -2,6 +2,7 @@
 
 use crate::collections::collect;
 use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::{Configuration, Quorums};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,17 +10,51 @@ use std::ops::Range;
 /// A vote: its ballot and its value.
 pub type Vote<V> = (Ballot, V);
 
-/// Maps a slot to the list of minimal quorums that apply from that slot up to the next key. An
-/// empty list means that the members of those slots are not yet known.
-pub type Quorums = BTreeMap<Slot, Vec<BTreeSet<Id>>>;
+/// The smallest quorums of one set of members. There are none while the members are not known.
+#[derive(Clone, Debug, Default, Hash)]
+pub struct SmallestQuorums {
+    /// Their promises allow a proposal.
+    pub electing: Vec<BTreeSet<Id>>,
+    /// Their votes choose a value.
+    pub accepting: Vec<BTreeSet<Id>>,
+}
+
+impl SmallestQuorums {
+    /// Lists the quorums of `voters`. This avoids the replica's own code, so that a bug in that
+    /// code cannot hide itself.
+    pub fn of(voters: &[Id], quorums: Quorums) -> Self {
+        let of_size = |size: usize| {
+            let sets = (0u32..1 << voters.len()).filter(|set| set.count_ones() as usize == size);
+            let members = |set: u32| voters.iter().enumerate().filter(move |(index, _)| set & 1 << index != 0);
+            sets.map(|set| members(set).map(|(_, node)| *node).collect()).collect::<Vec<_>>()
+        };
+        match quorums {
+            Quorums::Majorities => {
+                let majorities = of_size(voters.len() / 2 + 1);
+                SmallestQuorums { electing: majorities.clone(), accepting: majorities }
+            }
+            Quorums::Sizes { electing, accepting } => {
+                SmallestQuorums { electing: of_size(electing), accepting: of_size(accepting) }
+            }
+        }
+    }
+
+    /// Lists the quorums of a configuration's voters.
+    pub fn of_configuration(configuration: &Configuration) -> Self {
+        Self::of(&configuration.voters().collect::<Vec<_>>(), configuration.quorums)
+    }
+}
+
+/// Maps a slot to the quorums that apply from that slot up to the next key.
+pub type QuorumsBySlot = BTreeMap<Slot, SmallestQuorums>;
 
 /// The constants of the protocol, limited to the ballots and slots that a caller checks.
 #[derive(Clone, Debug, Hash)]
 pub struct Domain {
-    /// The smallest quorums of slot 0, and of every slot before the first one in `later`.
-    pub quorums: Vec<BTreeSet<Id>>,
-    /// The smallest quorums after each change of the members.
-    pub later: Quorums,
+    /// The quorums of slot 0, and of every slot before the first one in `later`.
+    pub quorums: SmallestQuorums,
+    /// The quorums after each change of the members.
+    pub later: QuorumsBySlot,
     /// The ballots for which the invariant is checked.
     pub ballots: Vec<Ballot>,
     /// The slots for which the invariant is checked.
@@ -27,28 +62,15 @@ pub struct Domain {
 }
 
 impl Domain {
-    /// Creates the domain of `nodes` nodes that decide by majority.
-    pub fn of_majorities(nodes: usize, ballots: Vec<Ballot>, slots: Range<Slot>) -> Self {
-        let nodes: Vec<Id> = (0..nodes).map(Id::from).collect();
-        Domain { quorums: majorities(&nodes), later: Quorums::new(), ballots, slots }
-    }
-
     /// The domain in which the slots have these quorums.
-    pub fn of_quorums(mut quorums: Quorums, ballots: Vec<Ballot>, slots: Range<Slot>) -> Self {
+    pub fn of_quorums(mut quorums: QuorumsBySlot, ballots: Vec<Ballot>, slots: Range<Slot>) -> Self {
         Domain { quorums: quorums.remove(&0).unwrap_or_default(), later: quorums, ballots, slots }
     }
 
-    /// The smallest quorums of the members of a slot.
-    pub fn quorums_at(&self, slot: Slot) -> &[BTreeSet<Id>] {
+    /// The quorums of the members of a slot.
+    pub fn quorums_at(&self, slot: Slot) -> &SmallestQuorums {
         self.later.range(..=slot).next_back().map_or(&self.quorums, |(_, quorums)| quorums)
     }
-}
-
-/// The smallest majorities of `nodes`.
-pub fn majorities(nodes: &[Id]) -> Vec<BTreeSet<Id>> {
-    let sets = (0u32..1 << nodes.len()).filter(|set| set.count_ones() as usize == nodes.len() / 2 + 1);
-    let members = |set: u32| nodes.iter().enumerate().filter(move |(index, _)| set & 1 << index != 0);
-    sets.map(|set| members(set).map(|(_, node)| *node).collect()).collect()
 }
 
 /// The state: what acceptors have stored, and every message that was ever sent. The fields have the
@@ -191,9 +213,13 @@ impl<V: Clone + Ord> Protocol<V> {
         self.votes.contains(&(ballot, slot, value.clone(), node))
     }
 
-    /// Whether a quorum of the slot's members voted for this value in this slot at this ballot.
+    /// Whether an accepting quorum of the slot's members voted for this value at this ballot.
     pub fn is_chosen_in(&self, domain: &Domain, ballot: Ballot, slot: Slot, value: &V) -> bool {
-        domain.quorums_at(slot).iter().any(|quorum| quorum.iter().all(|node| self.voted(*node, ballot, slot, value)))
+        domain
+            .quorums_at(slot)
+            .accepting
+            .iter()
+            .any(|quorum| quorum.iter().all(|node| self.voted(*node, ballot, slot, value)))
     }
 
     /// Takes an action. If a guard forbids it, nothing changes, and the error says why.
@@ -214,7 +240,7 @@ impl<V: Clone + Ord> Protocol<V> {
                     "a value was proposed there at that ballot before",
                 )?;
                 guard(*slot >= self.marked(*ballot), "the leader of the ballot has said that the slot is decided")?;
-                let quorums = domain.quorums_at(*slot);
+                let quorums = &domain.quorums_at(*slot).electing;
                 guard(!quorums.is_empty(), "the members of the slot are not known")?;
                 let has_reported = |quorum: &&BTreeSet<Id>| self.all_reported(quorum, *ballot, *slot);
                 guard(

@@ -1,12 +1,13 @@
 //! Building blocks that many scopes share: options, setup scripts and clients.
 
-use super::prefix::SetupStep;
+use super::prefix::{Goal, SetupStep};
 use super::witness::Witness;
 use super::{Losses, Scope, ScopeOf, Timers};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Item, ItemOf, MsgOf, Want, WantOf};
 use crate::properties::specified::Specified;
 use paxos_consensus::kv::{Command, Put, Query};
+use paxos_consensus::replica::configuration::Quorums;
 use paxos_consensus::replica::message::{Act, Message, Operation, OperationId, SessionId};
 use paxos_consensus::replica::settings::LEVEL;
 use paxos_consensus::replica::{Options, Timer};
@@ -67,6 +68,7 @@ pub fn base<M: Specified>(name: &'static str, description: &'static str) -> Scop
         replicas: 3,
         learners: Vec::new(),
         joining: Vec::new(),
+        quorums: Quorums::Majorities,
         options: options(),
         differing: Vec::new(),
         level: LEVEL,
@@ -144,6 +146,26 @@ impl<M: Specified> ScopeOf<M> {
 /// The election timer of `node` runs out while the nodes in `cut` are cut off.
 pub fn elect_without(node: usize, cut: &[usize]) -> SetupStep {
     SetupStep::FireWithout(node, Timer::Election, cut.to_vec())
+}
+
+/// As [`elect_without`], but too few nodes are left for `node` to win.
+pub fn lose_election(node: usize, cut: &[usize]) -> SetupStep {
+    elect_without(node, cut).so_that(Goal::DoesNotLead(node))
+}
+
+/// The request of `client` arrives while so many nodes are cut off that it gets no answer.
+pub fn admit_in_vain(client: usize, cut: &[usize]) -> SetupStep {
+    SetupStep::AdmitWithout(client, cut.to_vec()).so_that(Goal::Unanswered(client))
+}
+
+/// Node 0 leads, opens a session for `client`, and raises the feature level for it. Unless it is the
+/// only one of the `members`, it drops the first attempt, and asks which levels the others support.
+pub fn raise_level(client: usize, members: usize) -> Vec<SetupStep> {
+    let (mut first, mut second) = (SetupStep::Admit(client), SetupStep::Fire(0, Timer::Resend));
+    if members > 1 {
+        (first, second) = (first.so_that(Goal::Unanswered(client)), second.so_that(Goal::Served(client)));
+    }
+    vec![elect(), SetupStep::Admit(client), first, second]
 }
 
 pub fn script(items: impl Into<Vec<Item>>) -> Client {

@@ -13,6 +13,7 @@ use crate::properties::record::ProgressOf;
 use crate::properties::recovery::RECOVERY;
 use crate::properties::specified::Specified;
 use crate::properties::step_checker::{Rule, operation};
+use crate::refinement::invariant::meaning_of_violation;
 use crate::scopes::SystemOf;
 use paxos_consensus::replica::message::{Message, Outcome};
 use stateright::actor::Id;
@@ -74,7 +75,8 @@ fn why_in_state<M: Specified>(system: &SystemOf<M>, state: &State, property: &st
         INDUCTIVE_INVARIANT => {
             let mut by_topic = view.facts_by_topic().into_iter();
             let clause = by_topic.find_map(|(topic, facts)| checker.clause_broken(topic, facts.into_iter()))?;
-            Some(format!("The clause {clause} of the invariant does not hold."))
+            let meaning = meaning_of_violation(clause).unwrap_or_default();
+            Some(format!("The clause {clause} of the invariant does not hold.\n{meaning}"))
         }
         _ => checker.no_progress(&view),
     }

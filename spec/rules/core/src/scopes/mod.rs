@@ -2,6 +2,7 @@
 
 pub mod anywhere;
 pub mod blocks;
+pub mod bound;
 pub mod cluster;
 pub mod coarse;
 pub mod combinations;
@@ -20,6 +21,7 @@ pub mod plain;
 pub mod prefix;
 pub mod run;
 pub mod sequences;
+pub mod shortening;
 pub mod shortest;
 pub mod space;
 pub mod standalone;
@@ -39,7 +41,7 @@ use crate::properties::progress::Links;
 use crate::properties::specified::Specified;
 use oracle::Oracle;
 use paxos_consensus::kv::Kv;
-use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::configuration::{Configuration, Quorums, Role};
 use paxos_consensus::replica::inputs::RuntimeMeasurements;
 use paxos_consensus::replica::{Options, Timer};
 use prefix::SetupStep;
@@ -88,6 +90,8 @@ pub struct ScopeOf<M: Specified> {
     /// The replicas that are no members at the beginning. They know neither the members nor the
     /// limits on sessions.
     pub joining: Vec<usize>,
+    /// Which voters elect and accept. Sizes are only for scopes whose members never change.
+    pub quorums: Quorums,
     /// The options of all replicas that `differing` does not name.
     pub options: Options,
     /// Replicas with options of their own.
@@ -185,7 +189,9 @@ impl<M: Specified> ScopeOf<M> {
 
     fn everybody(&self) -> Configuration {
         let (sessions_max, replies_max) = self.sessions;
-        let mut configuration = Configuration { sessions_max, replies_max, ..Configuration::of_voters(self.replicas) };
+        let quorums = self.quorums;
+        let mut configuration =
+            Configuration { sessions_max, replies_max, quorums, ..Configuration::of_voters(self.replicas) };
         configuration.members.extend(self.learners.iter().map(|node| (Id::from(*node), Role::Learner)));
         configuration
     }
@@ -261,6 +267,9 @@ impl<M: Specified> ScopeOf<M> {
             format!("{elections} ballots"),
             restarts,
         ];
+        if let Quorums::Sizes { electing, accepting } = self.quorums {
+            bounds.push(format!("{electing} voters elect and {accepting} accept"));
+        }
         if !self.learners.is_empty() {
             bounds.push(plural(self.learners.len(), "learner"));
         }

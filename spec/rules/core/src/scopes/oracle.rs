@@ -1,6 +1,7 @@
 //! Gives the search engine a scope's bounds, its rules for steps and its predicates on states, by
 //! implementing the engine's trait [`Ghost`].
 
+use super::bound::{self, Bound};
 use super::prefix::{BEGINNING, InitialState, Played};
 use super::witness::{self, WitnessRule};
 use super::{ScopeOf, network};
@@ -9,7 +10,6 @@ use crate::engine::{
     self, Cost, Depends, Ghost, Local, Observed, Part, Predicate, StepRecord, StepView, TopicFacts, View,
 };
 use crate::properties::audit::AuditOf;
-use crate::properties::ballots;
 use crate::properties::bootstrap::{self, FOUNDED_IF_NEW};
 use crate::properties::effect::{Effect, digest};
 use crate::properties::events::{self, Event};
@@ -28,10 +28,7 @@ use crate::properties::unlisted::is_unlisted;
 use crate::scopes::display;
 use dashmap::DashMap;
 use paxos_consensus::kv::Kv;
-use paxos_consensus::replica::leader::Leader;
-use paxos_consensus::replica::message::Message;
-use paxos_consensus::replica::{Role, Timer};
-use paxos_consensus::trace::Input;
+use paxos_consensus::replica::Timer;
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 use stateright::Expectation;
@@ -385,38 +382,11 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Oracle<M> {
     }
 
     fn cost(&self, step: &StepView<'_, ParticipantOf<M>>) -> Cost {
-        let ParticipantStateOf::Replica(after) = step.after else { return Cost::Free };
-        let ParticipantStateOf::Replica(before) = step.before else { return Cost::Free };
-        if let Input::Timeout(timer) = step.input
-            && !self.scope.timers.allow(timer, matches!(before.role, Role::Leading(_)))
-        {
-            return Cost::Forbidden;
+        match bound::limiting(&self.scope, step) {
+            None => Cost::Free,
+            Some(Bound::Ballots) if self.scope.elections[step.node] > 0 => Cost::Counter(step.node),
+            Some(_) => Cost::Forbidden,
         }
-        let wants_to_lead =
-            matches!(step.input, Input::Timeout(Timer::Election)) && !matches!(before.role, Role::Leading(_));
-        if wants_to_lead && self.scope.elections[step.node] == 0 {
-            return Cost::Forbidden;
-        }
-        let beyond = |message: &MsgOf<M>| matches!(message, Message::Accept { slot, .. } if *slot >= self.scope.slots);
-        if step.sends.iter().any(|(_, message)| beyond(message)) {
-            return Cost::Forbidden;
-        }
-        let batches = |count: usize| count.div_ceil(self.scope.options.batch_max) as u64;
-        let overfull = |leader: &Leader<_>| leader.next + batches(leader.queue.len()) > self.scope.slots;
-        if !self.scope.overfull && matches!(&after.role, Role::Leading(leader) if overfull(leader)) {
-            return Cost::Forbidden;
-        }
-        if matches!(&after.role, Role::Leading(leader) if leader.round > self.scope.rounds) {
-            return Cost::Forbidden;
-        }
-        let begun = after.durable.promised;
-        // A candidate that learns of a membership change goes on in a new ballot. That is still one
-        // candidacy, and the scope's changes bound how often it happens.
-        let goes_on = matches!(before.role, Role::Preparing(_)) && ballots::learns_of_change(before, after);
-        if begun != before.durable.promised && usize::from(begun.node) == step.node && !goes_on {
-            return Cost::Counter(step.node);
-        }
-        Cost::Free
     }
 
     fn rules(&self) -> Vec<engine::Rule> {

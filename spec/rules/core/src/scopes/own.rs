@@ -8,6 +8,7 @@ use crate::properties::progress::Links;
 use crate::properties::specified::Specified;
 use crate::scopes::{Losses, ScopeOf, Timers};
 use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::Quorums;
 
 impl<M: Specified> ScopeOf<M> {
     /// Builds a scope from these bounds. The error says which bounds contradict each other.
@@ -22,6 +23,11 @@ impl<M: Specified> ScopeOf<M> {
             return Err(format!("ballots are given for {} replicas, and there are {replicas}", elections.len()));
         }
         elections.resize(replicas, 0);
+        let quorums = bounds.quorums.unwrap_or_default();
+        let voters = replicas - learners;
+        if matches!(quorums, Quorums::Sizes { electing, accepting } if electing.max(accepting) > voters) {
+            return Err(format!("a quorum cannot be larger than the number of voters, which is {voters}"));
+        }
         let Crashes(restarts) = bounds.crashes.unwrap_or(Crashes(Some(0)));
         let has = |name: &str| match &bounds.timers {
             Some(TimerNames(names)) => names.iter().any(|other| other == name),
@@ -54,6 +60,7 @@ impl<M: Specified> ScopeOf<M> {
         Ok(ScopeOf {
             default: true,
             replicas,
+            quorums,
             learners: (replicas - learners..replicas).collect(),
             options: Options {
                 window,

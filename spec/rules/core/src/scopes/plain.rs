@@ -21,6 +21,7 @@ pub const SCOPES: [StandaloneScope; PLAIN.len() + SCOPES_WITH_CLIENTS.len()] = [
     scope::<2>(),
     scope::<3>(),
     scope::<4>(),
+    scope::<5>(),
     with_clients::<0>(),
     with_clients::<1>(),
     with_clients::<2>(),
@@ -70,7 +71,12 @@ fn run_search(ui: Ui, search: &dyn Fn(&Options) -> Outcome) -> Found {
     // but no behaviour.
     let msg = Msg(Message::Fetch { from: options.salt, arriving: None });
     let in_flight = if options.salt == 0 { vec![] } else { vec![Envelope { src: 9.into(), dst: 9.into(), msg }] };
-    let options = Options { threads: options.threads, time_limit: deadline.map(|end| end - now()), in_flight };
+    let options = Options {
+        threads: options.threads,
+        time_limit: deadline.map(|end| end - now()),
+        in_flight,
+        seeks_split: false,
+    };
     let Outcome { unique_states, generated_states, depth, verdict } = search(&options);
     note_limit((verdict == Verdict::OutOfTime).then_some(OUT_OF_TIME));
     let broken = match verdict {

@@ -6,10 +6,13 @@
 //! messages that the script explicitly holds back are kept.
 //!
 //! If a scripted step breaks a rule, the violation is reported with the steps that led to it. A
-//! script that cannot be carried out is reported as a violation of the property [`BEGINNING`].
+//! step that cannot be taken, or that misses its [`Goal`], violates the property [`BEGINNING`]. A
+//! search from where such a script ends would test something else, and might never end.
 
+mod goal;
 mod stage;
 
+pub use goal::Goal;
 pub use stage::play;
 
 use super::display;
@@ -31,7 +34,7 @@ use std::collections::BTreeSet;
 pub const BEGINNING: &str = "beginning";
 
 /// One event in the script that sets up a scope. After each event, the messages that it causes are
-/// delivered until none is left.
+/// delivered until none is left. Each event has a [`Goal`]: see [`SetupStep::goal`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SetupStep {
     /// A timer of a node fires.
@@ -58,6 +61,21 @@ pub enum SetupStep {
     /// the node's earlier stores: see
     /// [`Durable::of_new_store`]. The highest numbers are left to [`SetupStep::found`].
     ReplaceDisk(usize, u64),
+    /// An event with another goal than the usual one: see [`SetupStep::so_that`].
+    WithGoal(Box<SetupStep>, Goal),
+    /// One step of one participant, and its description. The messages that it sends stay in flight.
+    Single(usize, SingleStep, String),
+}
+
+/// The input of a [`SetupStep::Single`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SingleStep {
+    /// The message with this index in [`InitialState::network`] arrives.
+    Deliver(usize),
+    /// A timer fires.
+    Fire(Timer),
+    /// The node crashes and starts again.
+    Restart,
 }
 
 /// Store numbers from this one on denote the stores of initial members: see [`SetupStep::found`].
@@ -68,6 +86,30 @@ impl SetupStep {
     /// [`Durable::of_initial_member`].
     pub fn found(node: usize) -> SetupStep {
         SetupStep::ReplaceDisk(node, FIRST_BOOTSTRAP_STORE + 4 * node as u64)
+    }
+
+    /// This event, which must achieve `goal` in place of its usual one.
+    #[must_use]
+    pub fn so_that(self, goal: Goal) -> SetupStep {
+        SetupStep::WithGoal(Box::new(self), goal)
+    }
+
+    /// What this event must achieve. A single step need only be possible.
+    pub fn goal(&self) -> Option<Goal> {
+        Some(match self {
+            SetupStep::WithGoal(_, goal) => *goal,
+            SetupStep::Fire(node, timer)
+            | SetupStep::FireWithout(node, timer, _)
+            | SetupStep::FireWithLateFetch(node, timer, _) => match timer {
+                Timer::Election => Goal::Leads(*node),
+                Timer::Resend | Timer::Flush => Goal::InStep(*node),
+                Timer::Deadline(_) => Goal::Answers(*node),
+            },
+            SetupStep::Admit(client) | SetupStep::AdmitWithout(client, _) => Goal::Served(*client),
+            SetupStep::AdmitUnheard(..) => Goal::Decision,
+            SetupStep::Restart(node) | SetupStep::ReplaceDisk(node, _) => Goal::DoesNotLead(*node),
+            SetupStep::Single(..) => return None,
+        })
     }
 
     /// The node and its initial store, if this event is a [`SetupStep::found`].
@@ -86,6 +128,8 @@ impl SetupStep {
         let fire = |node: &usize, timer: &Timer| format!("the {} timer of node {node} runs out", display::timer(timer));
         let admit = |client: &usize| format!("the request of client {client} arrives");
         let what = match self {
+            SetupStep::WithGoal(event, _) => return event.tell(),
+            SetupStep::Single(.., what) => return what.clone(),
             SetupStep::Fire(node, timer) => fire(node, timer),
             SetupStep::FireWithout(node, timer, cut) => fire(node, timer) + &without(cut),
             SetupStep::FireWithLateFetch(node, timer, to) => {

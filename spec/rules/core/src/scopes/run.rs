@@ -7,6 +7,7 @@ use super::prefix::{BEGINNING, Broken, SetupStep};
 use super::standalone::Found;
 use super::{Scope, ScopeOf, SystemOf, Variation, explanation, story};
 use crate::engine::{self, Action, DEAD_STAYS_DEAD, Limits, NO_PANIC, Outcome, Stop, Strategy};
+use crate::properties::harm::{HARM, HARMS, is_sought};
 use crate::properties::specified::Specified;
 use crate::verdict::{Counterexample, PropertyReport, ScopeReport, ScopeRun, Verdict};
 use stateright::Expectation;
@@ -117,15 +118,16 @@ impl<M: Specified> Search for ScopeOf<M> {
         let strategy = if options.breadth_first { Strategy::Bfs } else { Strategy::Dfs };
         let run_options = engine::RunOptions { threads: options.threads, strategy, limits };
         let mut progress = |now: &engine::Progress| progress(progress_of(now));
-        let found = sought.and_then(|property| engine::seek(&system, property, &run_options, &mut progress));
+        let found = sought.and_then(|property| match property {
+            HARM => Some(engine::seek_any(&system, &HARMS.map(|(name, _)| name), &run_options, &mut progress)),
+            _ => engine::seek(&system, property, &run_options, &mut progress),
+        });
         let outcome = found.unwrap_or_else(|| engine::run(&system, &run_options, progress));
         let shortening = Duration::from_secs(options.shortening_seconds);
         let explain = |name: &&'static str| counterexample(self, &system, &outcome, name, shortening);
         let counterexamples = outcome.violations.iter().map(explain).collect();
         let mut report = report(self, &system, &outcome);
-        if let Some(property) = &options.property {
-            report.properties.retain(|reported| reported.name == *property || reported.verdict == Verdict::Violated);
-        }
+        report.properties.retain(|reported| is_sought(sought, &reported.name) || reported.verdict == Verdict::Violated);
         ScopeRun { report, counterexamples }
     }
 
@@ -279,7 +281,13 @@ fn failed_setup<M: Specified>(scope: &ScopeOf<M>, broken: &Broken<M>, reductions
     let counterexamples = broken.properties.iter().map(|(property, why)| Counterexample {
         scope: scope.name.into(),
         property: (*property).into(),
-        explanation: format!("{why}\nThis happens in the scripted beginning of the scope. Steps without which it would happen too are left out."),
+        explanation: match *property {
+            BEGINNING => explanation::sentence(why),
+            _ => format!(
+                "{why}\nThis happens in the scripted beginning of the scope. Steps without which it would happen too \
+                 are left out."
+            ),
+        },
         beginning: Vec::new(),
         steps: steps.clone(),
         explore: String::new(),

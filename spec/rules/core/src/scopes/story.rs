@@ -5,14 +5,15 @@ pub use super::explanation::why;
 use super::display::{self, Fields, Words};
 use super::explanation::reasons;
 use super::prefix::{Broken, Host, Played};
-use crate::engine::{self, Action, StepRecord};
+use crate::engine::{self, Action, Fate, StepRecord};
 use crate::properties::audit::AuditOf;
-use crate::properties::participants::ParticipantOf;
+use crate::properties::participants::{MsgOf, ParticipantOf, ParticipantStateOf};
 use crate::properties::specified::Specified;
 use crate::scopes::SystemOf;
 use crate::verdict::{StepKind, StoryStep};
-use paxos_consensus::replica::Timer;
-use paxos_consensus::replica::message::MessageOf;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Message, MessageOf};
+use paxos_consensus::replica::{Role, Timer};
 use paxos_consensus::trace::Input;
 use stateright::actor::{Actor, Id};
 
@@ -31,11 +32,55 @@ pub fn steps<M: Specified>(system: &SystemOf<M>, path: &[Action]) -> Vec<StorySt
         let explain = |name: &str| reason(name).map_or_else(|| name.to_owned(), |why| format!("{name}: {why}"));
         named.into_iter().map(explain).collect()
     };
-    let described = records
-        .iter()
-        .enumerate()
-        .map(|(index, record)| StoryStep { broke: broke(index), ..step(system, index + 1, record) });
-    described.collect()
+    let describe = |(index, record): (usize, &StepRecord<ParticipantOf<M>>)| {
+        let mut step = StoryStep { broke: broke(index), ..step(system, index + 1, record) };
+        let after = system.view(&states[index + 1]);
+        for (((dst, message, _), fate), (.., why)) in record.sends.iter().zip(&record.fates).zip(&mut step.sends) {
+            *why = match fate {
+                Fate::InFlight => None,
+                Fate::Lost => Some(LOST.into()),
+                Fate::Dead => Some(why_ignored(&after.local((*dst).into()).state, message)),
+            };
+        }
+        step
+    };
+    records.iter().enumerate().map(describe).collect()
+}
+
+/// Why a message has no effect, if the network of the scope never delivers it.
+pub const LOST: &str = "lost in this scope";
+
+/// Says why a `receiver` that is known to ignore `message` does so.
+pub fn why_ignored<M: Specified>(receiver: &ParticipantStateOf<M>, message: &MsgOf<M>) -> String {
+    let Some(state) = receiver.replica() else { return "it does not wait for it".into() };
+    let Durable { promised, decided, .. } = *state.durable;
+    match *message {
+        Message::Prepare { ballot } | Message::Accept { ballot, .. } | Message::Heartbeat { ballot, .. }
+            if ballot < promised =>
+        {
+            format!("it has promised {promised}")
+        }
+        Message::Accept { slot, .. } | Message::Accepted { slot, .. } if slot < decided => {
+            format!("it has decided slot {slot}")
+        }
+        Message::Prepare { ballot } if ballot == promised => format!("it has promised {ballot} already"),
+        Message::Accept { ballot, slot, .. } if state.durable.accepted.get(&slot) == Some(&ballot) => {
+            "it has voted for it already".into()
+        }
+        Message::Promise { ballot, .. } => match &state.role {
+            Role::Preparing(proposer) if proposer.ballot == ballot => "it has this promise already".into(),
+            Role::Leading(leader) if leader.ballot == ballot => "it leads already".into(),
+            _ => format!("it has given up {ballot}"),
+        },
+        Message::Accepted { ballot, .. } | Message::HeartbeatAck { ballot, .. } => match &state.role {
+            Role::Leading(leader) if leader.ballot == ballot => "it knows that already".into(),
+            _ => format!("it does not lead in {ballot}"),
+        },
+        Message::Forward { .. } | Message::ReadIndex { .. } if !matches!(state.role, Role::Leading(_)) => {
+            "it does not lead".into()
+        }
+        _ => "it learns nothing new".into(),
+    }
 }
 
 /// One step of a path in words, without the rules that it breaks.
@@ -48,7 +93,7 @@ pub fn step<M: Specified>(system: &SystemOf<M>, number: usize, record: &StepReco
         after: fields(&record.after),
         same: record.before == record.after,
         saved: record.saved,
-        sends: record.sends.iter().filter(|(_, _, new)| *new).map(|(dst, message, _)| (*dst, message)).collect(),
+        sends: record.sends.iter().map(|(dst, message, _)| (*dst, message)).collect(),
     };
     let mut step = described.step(number, |node| system.who(node));
     step.what += &engine::Ghost::describe_variant(system.interner().ghost(), record.node, record.action.variant());
@@ -123,7 +168,8 @@ impl<S: Words> StepDescription<'_, S> {
         if self.saved {
             changes.push("saves".into());
         }
-        let sends = self.sends.iter().map(|(dst, message)| (who(usize::from(*dst)), display::message::<S>(message)));
+        let sends =
+            self.sends.iter().map(|(dst, message)| (who(usize::from(*dst)), display::message::<S>(message), None));
         StoryStep { number, what, kind, changes, sends: sends.collect(), actor, broke: Vec::new() }
     }
 }

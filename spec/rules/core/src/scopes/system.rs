@@ -8,6 +8,7 @@ use crate::engine::{Settings, System};
 use crate::messages::row;
 use crate::properties::audit::{AuditOf, Tagged};
 use crate::properties::bootstrap;
+use crate::properties::harm::HARM;
 use crate::properties::participants::{ClientOf, ItemOf, MsgOf, ParticipantOf, WantOf};
 use crate::properties::specified::Specified;
 use crate::properties::step_checker::StepChecker;
@@ -66,6 +67,7 @@ impl<M: Specified> ScopeOf<M> {
             scripts: Default::default(),
             operations: Vec::new(),
             collapse: self.collapse,
+            counts_votes: true,
         };
         for (client, index) in self.clients.iter().zip(self.replicas..) {
             match client {
@@ -95,7 +97,11 @@ impl<M: Specified> ScopeOf<M> {
     ///
     /// Returns the violation that stopped the script.
     pub fn begin(&self, sought: Option<&str>) -> Result<InitialState<M>, Box<Broken<M>>> {
-        prefix::play(&self.parties(), &self.step_checker(), sought, &self.prefix)
+        prefix::play(&self.parties(), &self.checker_for(sought), sought, &self.prefix)
+    }
+
+    fn checker_for(&self, sought: Option<&str>) -> StepChecker<M> {
+        StepChecker { counts_votes: sought != Some(HARM), ..self.step_checker() }
     }
 
     /// The system that the engine explores.
@@ -109,7 +115,7 @@ impl<M: Specified> ScopeOf<M> {
         let beginning = self.begin(variation.sought)?;
         let mut nodes = self.nodes();
         self.downgraded.iter().for_each(|node| run_first_release(&mut nodes[*node]));
-        let mut checker = self.step_checker();
+        let mut checker = self.checker_for(variation.sought);
         for node in &self.downgraded {
             checker.differing.insert(Id::from(*node), nodes[*node].clone());
         }

@@ -10,8 +10,8 @@ use super::members::{
 use super::{options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
-use crate::scopes::blocks::{elect_without, read_at, script, session, trio, writer};
-use crate::scopes::prefix::SetupStep;
+use crate::scopes::blocks::{elect_without, lose_election, read_at, script, session, trio, writer};
+use crate::scopes::prefix::{Goal, SetupStep};
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
 use paxos_consensus::replica::message::Act;
@@ -63,7 +63,7 @@ fn level_0_scopes() -> Vec<Scope> {
     // Node 2 receives only the message that asks which feature levels it supports.
     never_raised.prefix[0] = elect_without(0, &[2]);
     never_raised.prefix[1] = SetupStep::AdmitWithout(CLIENT, vec![2]);
-    never_raised.prefix[3] = SetupStep::FireWithout(0, Timer::Resend, vec![2]);
+    never_raised.prefix[3] = SetupStep::FireWithout(0, Timer::Resend, vec![2]).so_that(Goal::Served(CLIENT));
     vec![
         Scope {
             name: "voter-back-at-level-0",
@@ -90,7 +90,7 @@ fn level_0_scopes() -> Vec<Scope> {
 fn outbid_scopes() -> Vec<Scope> {
     // Node 3 already reported that it had caught up, when the level was raised.
     let promoted = vec![SetupStep::AdmitWithout(CLIENT, vec![3])];
-    let alone = || elect_without(2, &[0, 1]);
+    let alone = || lose_election(2, &[0, 1]);
     let demoted = vec![SetupStep::AdmitWithout(3, vec![2]), alone(), alone(), SetupStep::Restart(2)];
     let mut learns = Scope {
         name: "demoted-with-a-higher-promise",
@@ -104,7 +104,7 @@ fn outbid_scopes() -> Vec<Scope> {
     };
     // A request makes node 2 fetch the change.
     learns.clients.push(script([read_at(2)]));
-    learns.prefix.extend([SetupStep::Admit(5), SetupStep::Fire(2, Timer::Resend)]);
+    learns.prefix.extend([SetupStep::Admit(5).so_that(Goal::Unanswered(5)), SetupStep::Fire(2, Timer::Resend)]);
     let mut unknown = Scope {
         name: "leader-unknown-and-outbid",
         description: "A demoted node has promised a higher ballot than a leader that it never heard of.",
@@ -112,7 +112,7 @@ fn outbid_scopes() -> Vec<Scope> {
         ..only_unknown_peer_survives(&[3], &[2])
     };
     // Node 1 does not know that the new membership is in effect.
-    unknown.prefix.extend(vec![elect_without(1, &[0, 3]); 2]);
+    unknown.prefix.extend(vec![lose_election(1, &[0, 3]); 2]);
     vec![
         unknown,
         learns,
@@ -145,7 +145,7 @@ fn outbid_scopes() -> Vec<Scope> {
 fn promise_of_a_lost_disk(name: &'static str, description: &'static str, options: Options) -> Scope {
     let client = 5;
     let all = [0, 1, 2, 3, 4];
-    let mut demoted = vec![elect_without(1, &[0, 3, 4]); 3];
+    let mut demoted = vec![lose_election(1, &[0, 3, 4]); 3];
     demoted.extend([SetupStep::ReplaceDisk(2, 1 << 4), SetupStep::AdmitWithout(client, vec![1, 2])]);
     let promoted = [vec![SetupStep::FireWithout(0, Timer::Resend, vec![1])], promotion_steps(client, &[1])].concat();
     // The restart makes node 2 forget that the write is decided, so that it would vote again.

@@ -3,6 +3,7 @@
 use super::{base, for_leader, item, one_operation_each, options};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
+use crate::scopes::blocks::admit_in_vain;
 use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
@@ -16,6 +17,16 @@ fn session_openings(nodes: &[usize]) -> Vec<Client> {
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let votes = |name, description| Scope { overfull: false, losses: Losses::Heartbeats, ..base(name, description) };
+    // Quorums that are wrong only in larger clusters show here, as a split log.
+    let voters = |replicas: usize, name, description| Scope {
+        replicas,
+        restarts: Some(0),
+        restarting: vec![],
+        clients: vec![one_operation_each(&[0, 1])],
+        elections: (0..replicas).map(|node| u8::from(node < 2)).collect(),
+        witnesses: vec![Witness::Chosen, Witness::Recovered],
+        ..votes(name, description)
+    };
     let two_slots = |name, description| Scope {
         slots: 2,
         options: Options { window: 2, ..options() },
@@ -29,10 +40,10 @@ pub(super) fn scopes() -> Vec<Scope> {
         elections,
         prefix: vec![
             SetupStep::FireWithout(0, Timer::Election, vec![2]),
-            SetupStep::AdmitWithout(3, vec![1, 2]),
-            SetupStep::AdmitWithout(4, vec![1, 2]),
+            admit_in_vain(3, &[1, 2]),
+            admit_in_vain(4, &[1, 2]),
             SetupStep::FireWithout(1, Timer::Election, vec![0]),
-            SetupStep::AdmitWithout(5, vec![0, 2]),
+            admit_in_vain(5, &[0, 2]),
         ],
         clients: session_openings(&[0, 0, 1]),
         witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::ThirdBallot],
@@ -185,6 +196,8 @@ pub(super) fn scopes() -> Vec<Scope> {
                 vec![2, 0, 1],
             )
         },
+        voters(4, "four-voters", "Two of four voters compete for one slot, and both may decide."),
+        voters(5, "five-voters", "Two of five voters compete for one slot, and both may decide."),
         Scope {
             replicas: 5,
             restarting: vec![0, 1, 2, 3, 4],

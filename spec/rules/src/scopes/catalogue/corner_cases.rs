@@ -4,7 +4,9 @@
 use super::{CORE, command, elect, for_leader, item, options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
-use crate::scopes::blocks::{elect_without, pair, quiet, read_at, script, session, solo, stranger, trio, writer};
+use crate::scopes::blocks::{
+    admit_in_vain, elect_without, pair, quiet, read_at, script, session, solo, stranger, trio, writer,
+};
 use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
@@ -89,7 +91,7 @@ pub(super) fn scopes() -> Vec<Scope> {
                 elect(),
                 SetupStep::Admit(2),
                 SetupStep::Admit(4),
-                SetupStep::AdmitWithout(3, vec![0]),
+                admit_in_vain(3, &[0]),
                 SetupStep::Admit(2),
             ],
             clients: vec![

@@ -4,7 +4,7 @@
 use super::{base, for_leader, majorities, one_operation_each, options};
 use crate::properties::participants::Client;
 use crate::scopes::blocks::{elect_without, quiet, read_at, script};
-use crate::scopes::prefix::SetupStep;
+use crate::scopes::prefix::{Goal, SetupStep};
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
 use paxos_consensus::replica::{Options, Timer};
@@ -60,7 +60,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             overfull: false,
             losses: Losses::Sides,
             prefix: vec![
-                SetupStep::Admit(5),
+                SetupStep::Admit(5).so_that(Goal::Unanswered(5)),
                 SetupStep::FireWithLateFetch(0, Timer::Resend, 3),
                 elect_without(0, &[2, 4]),
             ],

@@ -5,7 +5,7 @@
 use super::{CORE, command, elect};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{pair, read_at, script, writer};
-use crate::scopes::prefix::SetupStep;
+use crate::scopes::prefix::{Goal, SetupStep};
 use crate::scopes::witness::Witness;
 use crate::scopes::{Scope, Timers};
 use paxos_consensus::replica::Timer;
@@ -20,7 +20,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             SetupStep::ReplaceDisk(1, first),
             elect(),
             // The leader's answer to this read is still under way when the disk is lost.
-            SetupStep::AdmitUnheard(3, vec![1]),
+            SetupStep::AdmitUnheard(3, vec![1]).so_that(Goal::Unanswered(3)),
             SetupStep::Admit(2),
             SetupStep::ReplaceDisk(1, second),
         ],
@@ -44,7 +44,7 @@ pub(super) fn scopes() -> Vec<Scope> {
 /// time, so it may skip those of the first, too, before it has heard of the second.
 fn replaced_twice() -> Scope {
     let mut prefix = vec![SetupStep::ReplaceDisk(1, 1 << 12), elect(), SetupStep::Admit(2)];
-    prefix.extend([SetupStep::ReplaceDisk(1, 0), SetupStep::Admit(3)]);
+    prefix.extend([SetupStep::ReplaceDisk(1, 0), SetupStep::Admit(3).so_that(Goal::Unanswered(3))]);
     // The second disk catches up, opens its session, and writes.
     prefix.extend([0, 1, 0].map(|node| SetupStep::Fire(node, Timer::Resend)));
     prefix.push(SetupStep::ReplaceDisk(1, 1 << 6));

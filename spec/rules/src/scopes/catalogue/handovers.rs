@@ -5,7 +5,7 @@ use super::decisions::successive_leaders;
 use super::{CORE, command, elect, for_leader, majorities, options};
 use crate::properties::participants::Client;
 use crate::properties::progress::Links;
-use crate::scopes::blocks::{elect_without, script, session, writer};
+use crate::scopes::blocks::{admit_in_vain, elect_without, lose_election, script, session, writer};
 use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
@@ -43,8 +43,8 @@ pub(super) fn scopes() -> Vec<Scope> {
                 elect(),
                 SetupStep::Admit(3),
                 SetupStep::Admit(4),
-                SetupStep::AdmitWithout(3, vec![1, 2]),
-                elect_without(1, &[0, 2]),
+                admit_in_vain(3, &[1, 2]),
+                lose_election(1, &[0, 2]),
                 elect_without(2, &[0]),
                 SetupStep::AdmitWithout(4, vec![0]),
                 SetupStep::Restart(1),

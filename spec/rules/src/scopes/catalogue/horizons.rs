@@ -7,7 +7,7 @@
 use super::members::{Nodes, RAISED_SINCE, ScopeBuilder, change_members, level_1_scope, membership};
 use super::{CORE, options, put};
 use crate::properties::participants::Want;
-use crate::scopes::prefix::SetupStep;
+use crate::scopes::prefix::{Goal, SetupStep};
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_consensus::replica::message::Act;
@@ -41,7 +41,7 @@ pub(super) fn scopes() -> Vec<Scope> {
     let shrinking = |options| {
         level_1_scope(options, Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] }).after_request(
             Want::Members(RAISED_SINCE, membership(&[0], &[])),
-            vec![SetupStep::AdmitUnheard(3, vec![0])],
+            vec![SetupStep::AdmitUnheard(3, vec![0]).so_that(Goal::Unanswered(3))],
         )
     };
     // Node 0 can propose in its first slot as the only voter while the slot before is undecided. In

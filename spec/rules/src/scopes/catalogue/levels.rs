@@ -10,8 +10,8 @@ use super::{CORE, elect, item, put};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Msg, Want};
 use crate::properties::progress::Links;
-use crate::scopes::blocks::{script, session, trio, writer};
-use crate::scopes::prefix::SetupStep;
+use crate::scopes::blocks::{raise_level, script, session, trio, writer};
+use crate::scopes::prefix::{Goal, SetupStep};
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_consensus::replica::configuration::Configuration;
@@ -65,8 +65,7 @@ pub(super) fn scopes() -> Vec<Scope> {
     // the level, and asks the members which level they support. So the script fires the resend
     // timer, which submits the operation to the leader again.
     let raised = || script([session(0), item(Want::RaiseLevel(settings()), &[0])]);
-    let raising =
-        || vec![elect(), SetupStep::Admit(CLIENT), SetupStep::Admit(CLIENT), SetupStep::Fire(0, Timer::Resend)];
+    let raising = || raise_level(CLIENT, 3);
     let changes = vec![
         register(),
         register(),
@@ -122,7 +121,12 @@ pub(super) fn scopes() -> Vec<Scope> {
             name: "level-unknown",
             description: "A member goes back to the previous release while the feature level is raised, and applies nothing of it.",
             downgraded: vec![2],
-            prefix: vec![elect(), SetupStep::Admit(CLIENT), SetupStep::Admit(CLIENT), SetupStep::Restart(2)],
+            prefix: vec![
+                elect(),
+                SetupStep::Admit(CLIENT),
+                SetupStep::Admit(CLIENT).so_that(Goal::Unanswered(CLIENT)),
+                SetupStep::Restart(2),
+            ],
             witnesses: vec![Witness::Truncated],
             clients: vec![raised(), Client::Source(vec![acts(0, 2, vec![raise()])])],
             ..begun()
@@ -152,8 +156,8 @@ pub(super) fn scopes() -> Vec<Scope> {
             prefix: vec![
                 elect(),
                 SetupStep::Admit(CLIENT),
-                SetupStep::Admit(CLIENT),
-                SetupStep::FireWithout(0, Timer::Resend, vec![2]),
+                SetupStep::Admit(CLIENT).so_that(Goal::Unanswered(CLIENT)),
+                SetupStep::FireWithout(0, Timer::Resend, vec![2]).so_that(Goal::Served(CLIENT)),
                 SetupStep::AdmitUnheard(CLIENT + 1, vec![2]),
             ],
             clients: vec![raised(), writer(1, 0)],

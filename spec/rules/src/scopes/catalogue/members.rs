@@ -5,12 +5,14 @@
 //! the slot that holds it. With a horizon of one slot, that first change takes effect at slot 5.
 
 use super::levels::acts;
-use super::{CORE, command, elect, item, options, put};
+use super::{CORE, command, item, options, put};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Item, Want};
 use crate::properties::progress::Links;
-use crate::scopes::blocks::{elect_without, quiet, read_at, script, session};
-use crate::scopes::prefix::SetupStep;
+use crate::scopes::blocks::{
+    admit_in_vain, elect_without, lose_election, quiet, raise_level, read_at, script, session,
+};
+use crate::scopes::prefix::{Goal, SetupStep};
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 use paxos_consensus::replica::configuration::{Configuration, Role};
@@ -38,12 +40,15 @@ pub(super) fn with_pre_votes() -> Options {
 /// Returns the script steps that carry out a promotion while the nodes in `cut` are cut off. The
 /// leader drops the first attempt, and asks the learners how far they have caught up.
 pub(super) fn promotion_steps(client: usize, cut: &[usize]) -> Vec<SetupStep> {
-    vec![SetupStep::AdmitWithout(client, cut.to_vec()), SetupStep::FireWithout(0, Timer::Resend, cut.to_vec())]
+    vec![
+        admit_in_vain(client, cut),
+        SetupStep::FireWithout(0, Timer::Resend, cut.to_vec()).so_that(Goal::Served(client)),
+    ]
 }
 
 fn settings(options: &Options, voters: &[usize], learners: &[usize]) -> Arc<Settings> {
     let members = membership(voters, learners).into_iter().collect();
-    let configuration = Configuration { members, sessions_max: 4, replies_max: 4 };
+    let configuration = Configuration { members, sessions_max: 4, replies_max: 4, ..Configuration::of_voters(0) };
     Arc::new(Settings { horizon: options.horizon, ..Settings::of_file(&configuration, options) })
 }
 
@@ -78,7 +83,7 @@ pub(super) fn level_1_scope(options: Options, Nodes { voters, learners, joining 
         options,
         elections: vec![0; client],
         slots: 7,
-        prefix: vec![elect(), SetupStep::Admit(client), SetupStep::Admit(client), SetupStep::Fire(0, Timer::Resend)],
+        prefix: raise_level(client, voters.len() + learners.len()),
         clients: vec![script([session(0), raise]), Client::Source(vec![])],
         witnesses: vec![Witness::NamedRule],
         ..quiet("", "")
@@ -181,7 +186,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] })
                 .after_request(
                     earlier(&[3], &[]),
-                    vec![SetupStep::AdmitUnheard(CLIENT + 1, vec![0]), elect_without(1, &[0, 3])],
+                    vec![
+                        SetupStep::AdmitUnheard(CLIENT + 1, vec![0]).so_that(Goal::Unanswered(CLIENT + 1)),
+                        elect_without(1, &[0, 3]).so_that(Goal::Decision),
+                    ],
                 )
                 .with_forward(0, 3, vec![write(1, "a")])
         },
@@ -209,7 +217,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             description: "A node that was cut off has promised a higher ballot than a member that it never heard of.",
             elections: vec![0, 0, 0, 1],
             differing: vec![(2, Options { pre_vote: false, ..narrow_horizon() })],
-            ..unknown_to_node_1(with_pre_votes(), &[elect_without(2, &[0, 3]), elect_without(2, &[0, 3])])
+            ..unknown_to_node_1(with_pre_votes(), &[lose_election(2, &[0, 3]), lose_election(2, &[0, 3])])
         },
         Scope {
             name: "members-added",
@@ -236,7 +244,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             )
             .after_request(
                 earlier(&[1, 2], &[0, 3]),
-                vec![SetupStep::AdmitUnheard(CLIENT + 1, vec![0]), elect_without(1, &[0])],
+                vec![
+                    SetupStep::AdmitUnheard(CLIENT + 1, vec![0]).so_that(Goal::Unanswered(CLIENT + 1)),
+                    elect_without(1, &[0]),
+                ],
             )
         },
         // The first of these changes is forgotten with the second.

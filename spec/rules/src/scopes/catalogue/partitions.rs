@@ -4,7 +4,7 @@
 
 use super::{CORE, command, elect, options};
 use crate::properties::progress::Links;
-use crate::scopes::blocks::{elect_without, quiet, script, session};
+use crate::scopes::blocks::{elect_without, lose_election, quiet, script, session};
 use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
@@ -33,7 +33,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         timers: as_shipped,
         losses: Losses::Heartbeats,
         progress: Links::every(3),
-        prefix: vec![elect(), elect_without(2, &[0, 1])],
+        prefix: vec![elect(), lose_election(2, &[0, 1])],
         witnesses: vec![Witness::SteppedDown],
         ..quiet(name, description)
     };
@@ -55,7 +55,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             elections: vec![0, 0, 1],
             slots: 3,
-            prefix: vec![elect_without(0, &[2]), SetupStep::AdmitWithout(3, vec![2]), elect_without(1, &[0, 2])],
+            prefix: vec![elect_without(0, &[2]), SetupStep::AdmitWithout(3, vec![2]), lose_election(1, &[0, 2])],
             clients: vec![script([session(0), command(1, "a", &[1])])],
             ..three(
                 "partitions-behind",
@@ -69,8 +69,8 @@ pub(super) fn scopes() -> Vec<Scope> {
             prefix: vec![
                 elect_without(0, &[1]),
                 SetupStep::AdmitWithout(5, vec![1]),
-                elect_without(2, &[0, 1, 3, 4]),
-                elect_without(3, &[0, 1, 2, 4]),
+                lose_election(2, &[0, 1, 3, 4]),
+                lose_election(3, &[0, 1, 2, 4]),
             ],
             clients: vec![script([session(0)])],
             progress: [(1, 2, 3), (0, 2, 3), (2, 0, 1)]
@@ -87,8 +87,8 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0; 5],
             prefix: vec![
                 elect(),
-                elect_without(2, &[0, 1, 3, 4]),
-                elect_without(3, &[0, 1, 2, 4]),
+                lose_election(2, &[0, 1, 3, 4]),
+                lose_election(3, &[0, 1, 2, 4]),
                 elect_without(1, &[0, 4]),
             ],
             timers: Timers { resend: true, ..as_shipped },

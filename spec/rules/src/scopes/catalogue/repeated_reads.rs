@@ -5,7 +5,7 @@ use super::{elect, item};
 use crate::properties::participants::{Client, Item, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{put_at, quiet, read_at, session, takeover, trio};
-use crate::scopes::prefix::SetupStep;
+use crate::scopes::prefix::{Goal, SetupStep};
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
 use paxos_consensus::kv::Query;
@@ -25,7 +25,7 @@ pub(super) fn scopes() -> Vec<Scope> {
                 elect(),
                 SetupStep::Admit(3),
                 SetupStep::Admit(5),
-                SetupStep::AdmitUnheard(5, vec![0]),
+                SetupStep::AdmitUnheard(5, vec![0]).so_that(Goal::Unanswered(5)),
                 SetupStep::Restart(0),
                 elect(),
                 SetupStep::Admit(4),
@@ -44,7 +44,11 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 9,
-            prefix: vec![elect(), SetupStep::Admit(3), SetupStep::AdmitUnheard(4, vec![2])],
+            prefix: vec![
+                elect(),
+                SetupStep::Admit(3),
+                SetupStep::AdmitUnheard(4, vec![2]).so_that(Goal::Unanswered(4)),
+            ],
             clients: scripts(vec![vec![session(0), put_at(0)], vec![read_at(2)], vec![read_at(2)]]),
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
             // The others can confirm a read for node 2 before node 2 hears what is decided.

@@ -5,7 +5,9 @@ use super::{CORE, base, command, elect, item, options, put, read};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Msg, Want};
 use crate::properties::progress::Links;
-use crate::scopes::blocks::{elect_without, pair, quiet, read_at, script, session, solo, stranger, trio, writer};
+use crate::scopes::blocks::{
+    admit_in_vain, elect_without, lose_election, pair, quiet, read_at, script, session, solo, stranger, trio, writer,
+};
 use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
@@ -116,7 +118,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             // Two operations do not fit into one message.
             options: Options { bytes_max: 100, ..options() },
             timers: Timers { resend: true, deadline: true, ..CORE },
-            prefix: vec![elect(), SetupStep::Admit(2), elect_without(1, &[0])],
+            prefix: vec![elect(), SetupStep::Admit(2), lose_election(1, &[0])],
             clients: vec![script([command(1, "a", &[1]), command(2, "b", &[1])]), writer(3, 1)],
             progress: vec![Links::among(&[0, 1])],
             ..pair(
@@ -157,8 +159,8 @@ pub(super) fn scopes() -> Vec<Scope> {
                 elect(),
                 SetupStep::Admit(3),
                 SetupStep::Admit(4),
-                SetupStep::AdmitWithout(3, vec![1, 2]),
-                SetupStep::AdmitWithout(4, vec![1, 2]),
+                admit_in_vain(3, &[1, 2]),
+                admit_in_vain(4, &[1, 2]),
                 SetupStep::Fire(4, Timer::Resend),
                 elect_without(1, &[0]),
                 SetupStep::AdmitWithout(4, vec![0]),
@@ -175,9 +177,9 @@ pub(super) fn scopes() -> Vec<Scope> {
             prefix: vec![
                 elect(),
                 SetupStep::Admit(3),
-                SetupStep::AdmitWithout(3, vec![1, 2]),
+                admit_in_vain(3, &[1, 2]),
                 SetupStep::Fire(0, Timer::Deadline(1)),
-                SetupStep::AdmitWithout(4, vec![1, 2]),
+                admit_in_vain(4, &[1, 2]),
             ],
             clients: vec![script([session(1), command(1, "a", &[0])]), writer(2, 0)],
             losses: Losses::Chain,

@@ -50,7 +50,7 @@ fn check_quotas(state: &Executor<Mvcc>, members: &Configuration, declared: &[Opt
     let full = state.machine.memory_footprint().required_memory_quota();
     let own = |node: usize| declared[node].unwrap_or(u64::MAX);
     let above = |quota| (0..learner).filter(move |node| own(*node) > quota);
-    let quorum_exceeds = |quota| members.is_quorum(&above(quota).map(Into::into).collect());
+    let quorum_exceeds = |quota| members.is_majority(&above(quota).map(Into::into).collect());
     same!(Mvcc::is_memory_quota_exhausted(state), !quorum_exceeds(full), "whether values are refused");
     let is_too_small = |node| own(node) <= full && quorum_exceeds(own(node));
     for node in 0..=learner {

@@ -9,7 +9,7 @@ use crate::properties::effect::digest;
 use crate::properties::record::RecordOf;
 use crate::properties::refines::{self, Known};
 use crate::properties::specified::Specified;
-use crate::refinement::protocol::{Domain, Protocol, Quorums};
+use crate::refinement::protocol::{Domain, Protocol, QuorumsBySlot};
 use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::durable::Durable;
@@ -132,7 +132,7 @@ impl Facts {
         }
         let mut known = Known::<AuditOf<M>>::default();
         let end = row(message).end();
-        let domain = Domain::of_quorums(Quorums::new(), Vec::new(), 0..end);
+        let domain = Domain::of_quorums(QuorumsBySlot::new(), Vec::new(), 0..end);
         refines::add_message_facts::<AuditOf<M>>(&domain, &mut known, None, src, message);
         let known = hashed::<M>(known);
         let mut all = votes(&known);

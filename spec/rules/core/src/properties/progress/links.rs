@@ -76,7 +76,7 @@ impl Links {
     pub fn reach_quorum(&self, count: usize) -> bool {
         let configuration = Configuration::of_voters(count);
         let near = |node: Id| self.nodes().filter(move |other| self.both(node, *other)).collect();
-        self.nodes().any(|node| configuration.is_quorum(&near(node)))
+        self.nodes().any(|node| configuration.can_elect(&near(node)) && configuration.can_accept(&near(node)))
     }
 
     /// The nodes that take part, in order.

@@ -255,7 +255,7 @@ impl<M: Specified> Schedule<'_, M> {
     }
 
     fn is_quorum(&self, nodes: &BTreeSet<Id>) -> bool {
-        self.configuration().is_quorum(nodes)
+        self.configuration().can_accept(nodes)
     }
 
     /// Finds a member that still has an unanswered request although it can reach `leader`. A member

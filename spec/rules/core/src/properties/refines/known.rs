@@ -4,7 +4,7 @@ use super::super::seen::Seen;
 use crate::collections::collect;
 use crate::display;
 use crate::properties::checked_machine::CheckedMachine;
-use crate::refinement::protocol::{Protocol, Quorums, majorities};
+use crate::refinement::protocol::{Protocol, QuorumsBySlot, SmallestQuorums};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::configuration::Configuration;
@@ -12,7 +12,6 @@ use paxos_consensus::replica::leader::Leader;
 use paxos_consensus::replica::message::Entry;
 use paxos_consensus::replica::{Role, State};
 use stateright::actor::Id;
-use std::collections::BTreeSet;
 
 /// The value of a slot; `None` if the replica has truncated it and no longer knows the value.
 pub type Value<S> = Option<Entry<<S as StateMachine>::Command>>;
@@ -51,22 +50,18 @@ pub(super) fn leads_in<S: StateMachine>(seen: &Seen<'_, S>, ballot: Ballot) -> b
     memory_before(seen).and_then(own_ballot) == Some(ballot) || own_ballot(seen.after) == Some(ballot)
 }
 
-/// The minimal majorities of the voters. They are computed here, not by the replica's own quorum
-/// code, so that a bug in that code cannot hide itself.
-fn quorums(configuration: &Configuration) -> Vec<BTreeSet<Id>> {
-    majorities(&configuration.voters().collect::<Vec<_>>())
-}
-
 /// The same quorums in every slot.
-pub fn quorums_always(configuration: &Configuration) -> Quorums {
-    collect([(0, quorums(configuration))])
+pub fn quorums_always(configuration: &Configuration) -> QuorumsBySlot {
+    collect([(0, SmallestQuorums::of_configuration(configuration))])
 }
 
 /// The minimal quorums of each slot, according to the membership that this replica knows. The rule
 /// `members` checks separately that this membership is right.
-pub(super) fn quorums_of<S: StateMachine>(configuration: &Configuration, state: &State<S>) -> Quorums {
+pub(super) fn quorums_of<S: StateMachine>(configuration: &Configuration, state: &State<S>) -> QuorumsBySlot {
     match &state.executor.settings {
-        Some(settings) => collect(settings.configurations.iter().map(|(from, members)| (from, quorums(members)))),
+        Some(settings) => collect(
+            settings.configurations.iter().map(|(from, members)| (from, SmallestQuorums::of_configuration(members))),
+        ),
         None => quorums_always(configuration),
     }
 }

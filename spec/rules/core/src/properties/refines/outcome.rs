@@ -266,8 +266,10 @@ fn is_known<S: CheckedMachine>(domain: &Domain, known: &Known<S>, node: Id, afte
                 }
             }
             let silent = |node: &Id, slot| known.reports.get(&(*node, leader.ballot, slot)) == Some(&None);
-            let free = |slot| domain.quorums_at(slot).iter().any(|quorum| quorum.iter().all(|node| silent(node, slot)));
-            let has_members = |slot: &Slot| !domain.quorums_at(*slot).is_empty();
+            let free = |slot| {
+                domain.quorums_at(slot).electing.iter().any(|quorum| quorum.iter().all(|node| silent(node, slot)))
+            };
+            let has_members = |slot: &Slot| !domain.quorums_at(*slot).electing.is_empty();
             match (leader.next..domain.slots.end).filter(has_members).find(|slot| !free(*slot)) {
                 Some(slot) => Err(format!("leads, but no quorum reported that it has no vote in slot {slot}")),
                 None => Ok(()),

@@ -132,7 +132,7 @@ fn add_memory_facts<S: CheckedMachine>(domain: &Domain, known: &mut Known<S>, st
             // quorum did, and that this quorum reported no votes from slot `leader.next` on. For
             // the check it does not matter which quorum it was, so assume the first one.
             for slot in domain.slots.clone().filter(|slot| *slot >= leader.next) {
-                for node in domain.quorums_at(slot).first().into_iter().flatten() {
+                for node in domain.quorums_at(slot).electing.first().into_iter().flatten() {
                     known.reports.insert((*node, leader.ballot, slot), None);
                 }
             }

@@ -190,7 +190,7 @@ impl<S: CheckedMachine> Reads<'_, S> {
             let latest = self.acknowledged.get(node);
             *node == self.seen.node || round.is_some_and(|round| latest.is_some_and(|latest| *latest >= round))
         };
-        self.domain.quorums_at(slot).iter().any(|quorum| quorum.iter().all(by))
+        self.domain.quorums_at(slot).accepting.iter().any(|quorum| quorum.iter().all(by))
     }
 
     /// Returns the read index of each round that a quorum has acknowledged and that contains a
@@ -215,7 +215,7 @@ impl<S: CheckedMachine> Reads<'_, S> {
         let both = [self.seen.node, read.origin].into();
         self.delivered == Some((read.origin, &Message::ReadIndex { read, relayed: true }))
             && self.led.is_some_and(|led| led.next == slot)
-            && self.domain.quorums_at(slot).iter().any(|quorum| quorum.is_subset(&both))
+            && self.domain.quorums_at(slot).accepting.iter().any(|quorum| quorum.is_subset(&both))
     }
 
     /// The confirmed read indexes that this replica has for its own read-index request `round`.

@@ -49,6 +49,8 @@ pub(super) struct Cluster<M: Workload> {
     pub(super) varies: bool,
     /// The measurements that were drawn, each with the index of its step.
     pub(super) measured: Vec<(usize, RuntimeMeasurements)>,
+    /// The measurements of each step that followed the scope's script.
+    pub(super) all_measured: Vec<RuntimeMeasurements>,
     /// Events other than steps, each with the index of the next step.
     pub(super) notes: Vec<(usize, String)>,
     pub(super) witnessed: BTreeSet<&'static str>,
@@ -71,6 +73,7 @@ impl<M: Workload> Cluster<M> {
             random,
             varies: false,
             measured: Vec::new(),
+            all_measured: Vec::new(),
             notes: Vec::new(),
             witnessed: BTreeSet::new(),
             searched_states: 0,
@@ -118,7 +121,21 @@ impl<M: Workload> Cluster<M> {
         if !self.up.contains(&node) {
             return Ok(());
         }
-        self.measure(node, &input);
+        let measured = self.measure(node, &input);
+        self.step_with(node, input, measured)
+    }
+
+    /// Runs and checks one step of `node` with these measurements.
+    pub(super) fn step_with(
+        &mut self,
+        node: usize,
+        input: Input<MsgOf<M>, Timer>,
+        measured: RuntimeMeasurements,
+    ) -> Checked {
+        if let ParticipantOf::Replica { replica, .. } = &mut self.parties[node] {
+            replica.set_measurements(measured);
+        }
+        self.all_measured.push(measured);
         let before = self.now.hosts[node].clone();
         let Host { state, stored, timers } = &mut self.now.hosts[node];
         let mut set = Vec::new();
@@ -142,13 +159,13 @@ impl<M: Workload> Cluster<M> {
         verdict(self.now.explain(&self.checker, broken))
     }
 
-    fn measure(&mut self, node: usize, input: &Input<MsgOf<M>, Timer>) {
-        let (ParticipantOf::Replica { replica, .. }, Some(state)) =
-            (&mut self.parties[node], self.now.hosts[node].state.replica())
-        else {
-            return;
-        };
+    fn measure(&mut self, node: usize, input: &Input<MsgOf<M>, Timer>) -> RuntimeMeasurements {
         let mut measured = RuntimeMeasurements::default();
+        let (ParticipantOf::Replica { replica, .. }, Some(state)) =
+            (&self.parties[node], self.now.hosts[node].state.replica())
+        else {
+            return measured;
+        };
         let is_drawn = self.varies && self.random.one_in(3);
         if is_drawn {
             let peers = Vec::from_iter(self.up.iter().filter(|peer| **peer != node).map(|peer| Id::from(*peer)));
@@ -164,7 +181,7 @@ impl<M: Workload> Cluster<M> {
             measured.window = None;
         }
         self.measured.extend(is_drawn.then_some((self.now.steps.len(), measured)));
-        replica.set_measurements(measured);
+        measured
     }
 
     fn check_step(&mut self, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {

@@ -2,11 +2,15 @@
 //! again under the same node numbers. Any action may follow any other, and that world checks its
 //! own properties. Some runs also search every sequence of a few actions from one of their states.
 
-use super::{COMBINATIONS, Draw, Walked};
+use super::shorter::time_limit;
+use super::{COMBINATIONS, Draw, Walked, describe_shortening};
+use crate::engine::NO_PANIC;
 use crate::engine::Random;
 use crate::scopes::coarse::caught;
 use crate::scopes::identity::{Action, Bootstrap, HostConfig, IdentityScope, World, story};
 use crate::scopes::run::RunOptions;
+use crate::scopes::shortening::shorten;
+use crate::verdict::Counterexample;
 use crate::verdict::ScopeRun;
 use paxos_store::NEWEST_LEVEL;
 use std::collections::BTreeSet;
@@ -36,7 +40,7 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
         walked.steps += 1;
         walked.witnessed.extend(findings.seen);
         if let Some((property, why)) = findings.violated.pop_first() {
-            walked.counterexample = Some(story(COMBINATIONS, property, &actions[..walked.steps], &why));
+            walked.counterexample = Some(shortened(&host_configs, &actions[..walked.steps], property, why));
             break;
         }
     }
@@ -51,6 +55,28 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
         example.explanation += &format!("\n{name}: {hosts} hosts, {file} in the file, with {disks}.");
     }
     walked
+}
+
+/// The counterexample of `actions`, without those that the violation of `property` does not need.
+fn shortened(
+    host_configs: &[HostConfig],
+    actions: &[Action],
+    property: &'static str,
+    mut why: String,
+) -> Counterexample {
+    let kept = shorten(actions.len(), time_limit(), &mut |indexes| {
+        let mut world = World::new(host_configs);
+        let (position, mut violated) = indexes.iter().enumerate().find_map(|(position, index)| {
+            Some((position, caught(|| world.apply(&actions[*index])).violated)).filter(|(_, it)| !it.is_empty())
+        })?;
+        // Without the start of its host, an action may panic for a reason of its own.
+        why = violated.remove(&property).filter(|reason| property != NO_PANIC || *reason == why)?;
+        Some(indexes[..=position].to_vec())
+    });
+    let steps = Vec::from_iter(kept.iter().map(|index| actions[*index].clone()));
+    let mut example = story(COMBINATIONS, property, &steps, &why);
+    example.explanation += &describe_shortening(actions.len(), steps.len());
+    example
 }
 
 /// Searches every sequence of a few actions after `script`.

@@ -23,6 +23,7 @@ mod nearby;
 mod operator;
 mod schedule;
 mod scopes;
+mod shorter;
 mod workload;
 
 use super::identity::{NEW_STORE_VOTES, SAFETY};
@@ -78,7 +79,7 @@ pub struct Walked {
     pub searched_states: usize,
     /// The [`witnesses`] that the run reached.
     pub witnessed: BTreeSet<&'static str>,
-    /// The whole run, if its last step or state violates a property.
+    /// The run, with as few steps as could be found, if it violates a property.
     pub counterexample: Option<Counterexample>,
 }
 
@@ -130,17 +131,27 @@ fn walk_with<M: Workload>(features: &Features<M>, random: Random, name: &str) ->
     let ended = catch_unwind(AssertUnwindSafe(|| schedule.run())).unwrap_or_else(|payload| {
         Err(vec![(NO_PANIC, format!("the step after the last one panicked: {}", panic_text(&*payload)))])
     });
-    let cluster = schedule.cluster;
+    let mut cluster = schedule.cluster;
     let count = cluster.now.steps.len();
-    let steps = cluster.now.steps;
-    let mut counterexample =
-        ended.err().map(|properties| counterexample(&Broken { properties, steps }, &cluster.notes));
+    let searched_states = cluster.searched_states;
+    let witnessed = std::mem::take(&mut cluster.witnessed);
+    let Err(properties) = ended else {
+        return Walked { steps: count, searched_states, witnessed, counterexample: None };
+    };
+    let (cluster, properties) = shorter::shortened(cluster, properties);
+    let mut example = counterexample(&Broken { properties, steps: cluster.now.steps }, &cluster.notes);
+    example.explanation += &describe_shortening(count, example.steps.len());
     for (index, measured) in &cluster.measured {
-        if let Some(step) = counterexample.as_mut().and_then(|example| example.steps.get_mut(*index)) {
+        if let Some(step) = example.steps.get_mut(*index) {
             step.what += &inputs::in_words(measured);
         }
     }
-    Walked { steps: count, searched_states: cluster.searched_states, witnessed: cluster.witnessed, counterexample }
+    Walked { steps: count, searched_states, witnessed, counterexample: Some(example) }
+}
+
+/// A line on how far a run was shortened, after a line break. Empty if it was not.
+fn describe_shortening(before: usize, after: usize) -> String {
+    if after < before { format!("\nOf its {before} steps, these {after} suffice.") } else { String::new() }
 }
 
 /// Convenience methods for a random number generator.

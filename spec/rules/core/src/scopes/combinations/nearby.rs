@@ -101,10 +101,11 @@ fn report<M: Workload>(cluster: &mut Cluster<M>, system: &SystemOf<M>, path: &[A
     };
     cluster.note("a search of all steps begins".into());
     for step in engine::replay(system, path) {
-        if let ParticipantOf::Replica { replica, .. } = &cluster.parties[step.node]
-            && !inputs::in_words(&replica.measurements()).is_empty()
-        {
-            cluster.measured.push((cluster.now.steps.len(), replica.measurements()));
+        if let ParticipantOf::Replica { replica, .. } = &cluster.parties[step.node] {
+            cluster.all_measured.push(replica.measurements());
+            if !inputs::in_words(&replica.measurements()).is_empty() {
+                cluster.measured.push((cluster.now.steps.len(), replica.measurements()));
+            }
         }
         cluster.now.steps.push(Played {
             node: step.node,

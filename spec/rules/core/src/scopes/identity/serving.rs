@@ -90,7 +90,7 @@ impl World {
         let is_quorum = |host: &usize| {
             let state = self.hosts[*host].state();
             let configurations = state.executor.configurations(&self.host_configs[*host].replica.configurations);
-            configurations.over(state.durable.decided..Slot::MAX).all(|members| members.is_quorum(&nodes))
+            configurations.over(state.durable.decided..Slot::MAX).all(|members| members.is_majority(&nodes))
         };
         hosts.iter().all(is_quorum)
     }
@@ -111,7 +111,7 @@ impl World {
             .latest()
             .1;
         let nodes = peers.iter().chain([&caller]).map(|peer| self.node(*peer)).chain([meant]).collect();
-        let is_missed = is_at_address && members.members.contains_key(&meant) && members.is_quorum(&nodes);
+        let is_missed = is_at_address && members.members.contains_key(&meant) && members.is_majority(&nodes);
         let settings = self.hosts[host].state().executor.settings.as_ref();
         let is_alone = settings.map_or(self.host_config(host).file, |settings| settings.next_number) == 1;
         let pauses = match own.bootstrap_mode {

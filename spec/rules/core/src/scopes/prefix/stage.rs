@@ -1,15 +1,17 @@
 //! Runs a setup script: takes the participants' steps, delivers their messages, and checks each
 //! step.
 
-use super::{BEGINNING, Broken, Host, InitialState, Played, SetupStep};
+use super::{BEGINNING, Broken, Host, InitialState, Played, SetupStep, SingleStep};
 use crate::engine::{NO_PANIC, panic_text};
 use crate::properties::effect::Effect;
+use crate::properties::harm::{HARM, is_sought};
 use crate::properties::participants::{ClientOf, MsgOf, ParticipantOf, Stored};
 use crate::properties::record::RecordOf;
 use crate::properties::specified::Specified;
 use crate::properties::step_checker::{Rule, StepChecker};
 use crate::scopes::arrives_once;
 use crate::scopes::cluster::{self, Network};
+use crate::scopes::shortening::shorten;
 use paxos_consensus::replica::Timer;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::message::Message;
@@ -17,6 +19,7 @@ use paxos_consensus::trace::{Input, step};
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 /// The number of steps that are reported if a script never ends.
 const STEPS_REPORTED: usize = 100;
@@ -53,16 +56,28 @@ pub fn play<M: Specified>(
     // A step does not record that a disk was lost, so such a run cannot be replayed from its steps
     // alone.
     let is_repeatable = !script.iter().any(|play| matches!(play, SetupStep::ReplaceDisk(..)));
-    for play in script {
+    for (number, play) in (1..).zip(script) {
         let shortened = |broken| if is_repeatable { shortened(parties, checker, broken) } else { broken };
+        let first = runner.now.steps.len();
         runner.play(play).map_err(shortened)?;
+        // Whoever asks for one property, or only wants to look, accepts a script that went astray.
+        if sought.is_none_or(|sought| sought == HARM)
+            && let Some(goal) = play.goal()
+            && !goal.is_achieved(&runner.now, &runner.now.steps[first..])
+        {
+            let why = format!(
+                "step {number} of the script misses its goal: when {}, {goal}. The scope is not searched, because it \
+                 would start from another state than it is meant to",
+                play.tell()
+            );
+            return Err(runner.broken(vec![(BEGINNING, why)]));
+        }
     }
     runner.now.network.append(&mut runner.late);
     Ok(runner.now)
 }
 
-/// Shortens the steps that lead to a violation: removes one step at a time, as long as the
-/// remaining steps still violate the same property. If `broken` says that the script could not be
+/// Shortens the steps that lead to a violation. If `broken` says that the script could not be
 /// carried out, it is returned unchanged.
 fn shortened<M: Specified>(
     parties: &[ParticipantOf<M>],
@@ -72,22 +87,14 @@ fn shortened<M: Specified>(
     let Some(property) = broken.properties.first().map(|(name, _)| *name).filter(|name| *name != BEGINNING) else {
         return broken;
     };
+    let inputs: Vec<_> = broken.steps.iter().map(|step| (step.node, step.input.clone())).collect();
     let mut best = broken;
-    loop {
-        let length = best.steps.len();
-        for place in (0..length).rev().filter(|place| *place < length) {
-            let inputs = best.steps.iter().enumerate().filter(|(other, _)| *other != place);
-            let inputs: Vec<_> = inputs.map(|(_, step)| (step.node, step.input.clone())).collect();
-            if place < best.steps.len()
-                && let Some(shorter) = ScriptRunner::replay(parties, checker, property, inputs)
-            {
-                best = shorter;
-            }
-        }
-        if best.steps.len() == length {
-            return best;
-        }
-    }
+    shorten(inputs.len(), Duration::MAX, &mut |indexes| {
+        let taken;
+        (best, taken) = ScriptRunner::replay(parties, checker, property, &inputs, indexes)?;
+        Some(taken)
+    });
+    best
 }
 
 impl<'a, M: Specified> ScriptRunner<'a, M> {
@@ -114,6 +121,11 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
             _ => Default::default(),
         };
         match play {
+            SetupStep::WithGoal(event, _) => return self.play(event),
+            SetupStep::Single(node, step, _) => {
+                let input = self.input_of(*node, step).ok_or_else(|| self.cannot(play, "it is not possible"))?;
+                return self.step(*node, input);
+            }
             SetupStep::Fire(node, timer)
             | SetupStep::FireWithout(node, timer, _)
             | SetupStep::FireWithLateFetch(node, timer, _) => {
@@ -147,21 +159,39 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
         self.settle(play)
     }
 
+    /// The input of a single step of `node`, if that step is possible.
+    fn input_of(&mut self, node: usize, step: &SingleStep) -> Option<Input<MsgOf<M>, Timer>> {
+        match step {
+            SingleStep::Deliver(index) => {
+                let (src, _, msg) = self.now.network.get(*index).filter(|(_, dst, _)| *dst == node.into())?.clone();
+                if arrives_once(&msg) {
+                    self.now.network.remove(*index);
+                }
+                Some(Input::Deliver { src, msg })
+            }
+            SingleStep::Fire(timer) => self.now.hosts[node].timers.get(timer).cloned().map(Input::Timeout),
+            SingleStep::Restart => Some(Input::Start),
+        }
+    }
+
     fn cannot(&self, play: &SetupStep, why: &str) -> Box<Broken<M>> {
         let why = format!("the scripted beginning cannot be played: {}: {why}", play.tell());
         Box::new(Broken { properties: vec![(BEGINNING, why)], steps: self.now.steps.clone() })
     }
 
-    /// Replays the steps, skipping those that are not possible. Returns the violation of `property`
-    /// that they lead to, if any.
+    /// Replays the `inputs` with these `indexes`, skipping those that are not possible. Returns the
+    /// violation of `property` that they lead to, if any, and the indexes of the steps to it.
     fn replay(
         parties: &'a [ParticipantOf<M>],
         checker: &'a StepChecker<M>,
         property: &'a str,
-        inputs: Vec<(usize, Input<MsgOf<M>, Timer>)>,
-    ) -> Option<Box<Broken<M>>> {
+        inputs: &[(usize, Input<MsgOf<M>, Timer>)],
+        indexes: &[usize],
+    ) -> Option<(Box<Broken<M>>, Vec<usize>)> {
         let mut runner = ScriptRunner::new(parties, checker, Some(property)).ok()?;
-        for (node, input) in inputs {
+        let mut taken = Vec::new();
+        for &index in indexes {
+            let (node, input) = inputs[index].clone();
             let possible = match &input {
                 Input::Start => true,
                 Input::Timeout(timer) => runner.now.hosts[node].timers.contains(timer),
@@ -176,8 +206,9 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
                     place.is_some()
                 }
             };
+            taken.extend(possible.then_some(index));
             if possible && let Err(broken) = runner.step(node, input) {
-                return Some(broken);
+                return Some((broken, taken));
             }
         }
         None
@@ -255,9 +286,14 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
             self.now.record = record;
         }
         self.now.steps.push(played);
-        let broken = self.now.explain(self.checker, broken);
-        let is_sought = |(name, _): &(&str, String)| self.sought.is_none_or(|sought| sought == *name);
-        if broken.iter().any(is_sought) { Err(self.broken(broken)) } else { Ok(()) }
+        let mut broken = self.now.explain(self.checker, broken);
+        if !broken.iter().any(|(name, _)| is_sought(self.sought, name)) {
+            return Ok(());
+        }
+        if self.sought == Some(HARM) {
+            broken.retain(|(name, _)| is_sought(self.sought, name));
+        }
+        Err(self.broken(broken))
     }
 
     fn broken(&self, properties: Vec<(&'static str, String)>) -> Box<Broken<M>> {
