@@ -1,6 +1,6 @@
 
 // Added to the script of stateright's page: see stateright_page.rs. It runs before the first answer
-// of the server arrives, and wraps the functions that word the verdicts.
+// of the server arrives. It wraps the functions that word the verdicts, and rearranges the page.
 (() => {
   const ours = async () => (await fetch('walk/data?steps=')).json();
   /** The properties that had nothing to judge. It is known only once the search has ended. */
@@ -40,6 +40,24 @@
     isRunning(true);
     return run();
   };
+
+  // The next actions and the state come first, because the properties, the path and its diagram can
+  // each fill the screen. Each list follows its heading.
+  const path = document.querySelector('.path-list');
+  const next = path.nextElementSibling.nextElementSibling;
+  const [, properties] = document.querySelectorAll('nav .heading-with-controls');
+  properties.before(next.previousElementSibling, next, path.previousElementSibling, path);
+  const diagram = document.querySelector('.hscroll');
+  next.id = 'next-actions';
+  diagram.nextElementSibling.id = 'current-state';
+  diagram.parentNode.append(diagram);
+  const style = `
+    .main-flex { flex-wrap: nowrap; }
+    .main-flex > * { min-width: 0; overflow-wrap: anywhere; }
+    .path-list { max-height: 30vh; margin: 0; overflow: auto; }
+    #current-state { max-height: 60vh; overflow: auto; }
+    @media (max-width: 850px) { .main-flex { flex-wrap: wrap; } }`;
+  document.head.append(Object.assign(document.createElement('style'), {textContent: style}));
 
   // Without an icon, the browser asks for one and logs an error.
   document.head.append(Object.assign(document.createElement('link'), {rel: 'icon', href: 'data:,'}));
