@@ -21,9 +21,8 @@ function chosenIn(number) {
 /** The messages that can arrive. In a script or a trace, these are those that arrive later. */
 function inFlight() {
   if (data.moments[at].actions) return choices().filter((action) => action.does && 'src' in action);
-  const index = (name) => data.about.nodes.indexOf(name);
   const later = senders().flatMap((sent, number) => (sent && sent <= at && number > at ? [data.moments[number]] : []));
-  return later.map(({step}) => ({src: index(step.src), dst: index(step.dst), label: step.label}));
+  return later.map(({step}) => ({src: indexOf(step.src), dst: indexOf(step.dst), label: step.label}));
 }
 
 /** What the `accept` messages among these labels propose, once for each slot. */
@@ -116,6 +115,14 @@ function ringMessages(places, isMoving) {
       [RADIUS, Infinity].map((far) => ({transform: pose(from, actor, far), opacity: 1})),
       0,
     );
+  }
+  for (const messages of alike(ignoredAt(at), 'src', 'dst')) {
+    const [{src, dst, label}] = messages;
+    const tip = messages.map(ignoring).join('\n');
+    const ends = src === dst ? [RADIUS + 30, RADIUS + 12] : [RADIUS + 2, Infinity];
+    const [begin, end] = ends.map((far) => along(places, src, dst, far, src === dst ? -22 : 9));
+    const attributes = {class: 'ignored', style: toned(toneOfLabel(label)), 'data-tip': tip};
+    drawn.push(draw('g', attributes, crossedArrow(begin, end, src === dst ? 0 : 5, 6)));
   }
   const queued = new Map();
   for (const {src, dst, label, link} of inFlight().filter(({src, dst}) => places[src] && places[dst])) {
@@ -284,6 +291,7 @@ function showLegend() {
   const ofLogs = nodes.some((one) => one.log)
     ? [
         item('➤ message in flight'),
+        ignoredAt(at).length > 0 && item(make('b', {class: 'why'}, '✗'), ' its receiver ignores it'),
         ballot && item(chip(ballot), ` ballot: round ${ballot.replace('.', ' of node ')}, in its colour`),
         item(sample('dot leads'), ' leader'),
         nodes.some((one) => one.member === 'learner') && item(sample('dot'), ' learner: has no vote'),

@@ -39,6 +39,14 @@ function arrow([x1, y1], [x2, y2], short = 0, size = 8) {
   ];
 }
 
+/** The arrow of an ignored message. It ends in a cross, `short` pixels before its target. */
+function crossedArrow([x1, y1], [x2, y2], short, size = 4.5) {
+  const angle = Math.atan2(y2 - y1, x2 - x1);
+  const [x, y] = [x2 - short * Math.cos(angle), y2 - short * Math.sin(angle)];
+  const cross = `M${x - size},${y - size} l${2 * size},${2 * size} m0,${-2 * size} l${-2 * size},${2 * size}`;
+  return [draw('path', {class: 'arrow', d: `M${x1},${y1} L${x},${y}`}), draw('path', {class: 'cross', d: cross})];
+}
+
 /** Shows the `data-tip` of the element that is under the pointer or has the focus. */
 function showTip({target, type}) {
   const owner = target.closest?.('[data-tip]');

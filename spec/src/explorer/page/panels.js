@@ -121,10 +121,6 @@ function whatWasDone() {
     at < scripted() && !given && make('p', {class: 'hint'}, hint),
     make('p', {title: data.moments[at].detail}, rich(step.what)),
     ...lines('changes', step.changes),
-    ...lines(
-      'sends',
-      step.sends.map(([dst, label]) => `to ${dst}: ${label}`),
-    ),
   ];
 }
 
@@ -144,6 +140,7 @@ function byNode(actions) {
       },
       rich(action.label),
       'src' in action && [' ', make('small', {}, `from ${data.about.nodes[action.src]}`)],
+      action.why && [' ', make('small', {class: 'reason'}, rich(action.why))],
     );
   const groups = [...Map.groupBy(actions, (action) => action.dst ?? action.node ?? -1)].sort(([a], [b]) => a - b);
   return groups.map(([index, own]) =>

@@ -2,6 +2,7 @@
 
 const ROWS_MAX = 400;
 const BRANCHES_MAX = 8;
+const NO_ANSWER = 'the Explorer does not answer; has it been stopped?';
 
 /** The data of the path, the number of the shown state, and the node whose fields are shown. */
 let data = given;
@@ -60,7 +61,7 @@ function adopt(fresh) {
 
 async function fetched(address) {
   const answer = await fetch(address).catch(() => {
-    throw new Error('the Explorer does not answer; has it been stopped?');
+    throw new Error(NO_ANSWER);
   });
   if (!answer.ok) throw new Error(`the Explorer answers with status ${answer.status}`);
   return answer.json();

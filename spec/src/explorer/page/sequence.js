@@ -149,6 +149,22 @@ function meetingRows({number}, isShown) {
   return meets.map((message) => ({message, element: row(message.label)}));
 }
 
+/** The messages that are ignored from a step on. Those of one sender and reason share a row. */
+function ignoredRows({number}, isShown) {
+  const ignored = ignoredAt(number).filter(({src, dst}) => !hidden.has(src) && !hidden.has(dst));
+  return alike(ignored, 'src', 'why').map((all) => {
+    const messages = all.toSorted((a, b) => a.sentIn - b.sentIn);
+    const labels = [...new Set(messages.map(({label}) => label))].join(', ');
+    const attributes = {
+      class: classes('row ignored', isShown && 'at', number > at && 'later'),
+      title: messages.map(ignoring).join('\n'),
+      onclick: () => move(number),
+    };
+    const words = [rich(labels), ' ', make('span', {class: 'why'}, rich(`ignored: ${messages[0].why}`))];
+    return {messages, element: make('div', attributes, make('span', {class: 'label'}, words))};
+  });
+}
+
 function looseRow(action) {
   const canTake = action.does && !given;
   return make(
@@ -166,6 +182,7 @@ function looseRow(action) {
       {class: 'label'},
       rich(action.label),
       !action.does && [' ', make('span', {class: 'tag'}, idleOf(action))],
+      action.why && [' ', make('small', {}, rich(action.why))],
     ),
   );
 }
@@ -252,6 +269,18 @@ function drawLanes(rows, loose, x, width) {
     const sentAt = isLate ? y.get(number) - 12 : y.get(from[number]);
     svg.append(draw('g', {class: is, style: toned(colour)}, stepMark(step, x, y.get(number), sentAt)));
   }
+  for (const {number, ignored} of rows) {
+    for (const row of ignored) {
+      // Each receiver gets one arrow, that of the latest message.
+      for (const {src, dst, label, sentIn} of alike(row.messages, 'dst').map((all) => all.at(-1))) {
+        const [begin, to] = [src, dst].map((index) => x.get(data.about.nodes[index]));
+        const isLate = !(order.get(number) - order.get(sentIn) <= LATE_ROWS);
+        const start = src === dst ? [to + 24, middle(row) - 10] : [begin, isLate ? middle(row) - 12 : y.get(sentIn)];
+        const is = classes('ignored', isLate && 'late', number > at && 'later', number < at && 'earlier');
+        svg.append(draw('g', {class: is, style: toned(toneOfLabel(label))}, crossedArrow(start, [to, middle(row)], 0)));
+      }
+    }
+  }
   const level = (row, kind, colour) => {
     const [begin, to] = [row.message.src, row.message.dst].map((index) => x.get(data.about.nodes[index]));
     const parts = arrow([begin === to ? to + 18 : begin, middle(row)], [to, middle(row)], 3);
@@ -280,8 +309,10 @@ function showSteps() {
   for (const row of rows) {
     row.element = stepRow(row, row === shown, watched(data.moments[row.number]));
     row.meetings = meetingRows(row, row === shown);
+    row.ignored = ignoredRows(row, row === shown);
   }
-  const isVisible = (action) => 'src' in action && !hidden.has(action.src) && !hidden.has(action.dst);
+  // A message without a link is no longer in flight.
+  const isVisible = (action) => 'src' in action && action.link && !hidden.has(action.src) && !hidden.has(action.dst);
   const waiting =
     at === last() && !isStory()
       ? choices()
@@ -290,7 +321,7 @@ function showSteps() {
       : [];
   const loose = waiting.map((action) => ({message: action, element: looseRow(action)}));
   const part = (text) => make('div', {class: 'row part'}, make('span', {class: 'label'}, text));
-  const elements = rows.map(({element, meetings}) => [element, ...meetings.map((row) => row.element)]);
+  const elements = rows.map((row) => [row, ...row.meetings, ...row.ignored].map(({element}) => element));
   if (scripted()) {
     elements.splice(
       rows.filter(({number}) => number <= scripted()).length,

@@ -12,6 +12,7 @@ function show() {
   shownLast = first() + at;
   hideTip();
   showHeader();
+  showDialogButtons();
   $('timeline').hidden = !data.timeline;
   if (data.timeline) showTimeline($('timeline'), data, (step) => move(step - first()));
   showControls();
@@ -24,6 +25,7 @@ function show() {
   showLog();
   showChoices();
   showWitnesses();
+  showSent();
   showSteps();
 }
 
@@ -37,6 +39,7 @@ const STRIDES = {ArrowUp: -1, ArrowLeft: -1, k: -1, ArrowDown: 1, ArrowRight: 1,
 
 function onKey(event) {
   const {key, target} = event;
+  if (document.querySelector('dialog[open]')) return;
   if (key === 'Escape') {
     $('steps').focus();
     hideTip();
@@ -89,13 +92,28 @@ on('copy', 'click', async () => {
   );
   say(isCopied ? 'A link to this state is copied.' : 'The address of this page leads to this state.', true);
 });
+for (const id of Object.keys(DIALOGS)) {
+  on(`open-${id}`, 'click', () => openDialog(id));
+  on(id, 'click', ({target}) => target.matches('.close') && $(id).close());
+}
+for (const [id, submit] of Object.entries({question: search, graph: askForGraph, own: changeBounds})) {
+  on(id, 'submit', (event) => {
+    event.preventDefault();
+    submit();
+  });
+}
+on('graph-fields', 'change', askForGraph);
 addEventListener('keydown', onKey);
 addEventListener('keyup', () => playing === null && settle());
 addEventListener('mouseover', showTip);
 addEventListener('focusin', showTip);
 addEventListener('focusout', hideTip);
 addEventListener('resize', () => shownLast !== null && show());
-addEventListener('popstate', recall);
+addEventListener('popstate', (event) => {
+  // A dialog is about the state that was shown when it opened.
+  document.querySelector('dialog[open]')?.close();
+  recall(event);
+});
 
 if (given) adopt(given);
 begin();
