@@ -15,6 +15,7 @@ import subprocess
 import tarfile
 import tempfile
 import time
+import urllib.parse
 import urllib.request
 import zlib
 from pathlib import Path
@@ -25,6 +26,8 @@ CHECK = ROOT / "target/debug/check"
 LAYOUT = Path(__file__).with_name("layout.js").read_text(encoding="utf-8")
 PICTURE = ROOT / "docs/learn/explorer.png"
 SCOPE = "two-slots-two-ballots"
+TRACE_FORMAT = 7
+TWO_LEAD = "nodes.filter(n, n.leads).size() >= 2"
 # WebDriver's codes for keys.
 KEYS = {
     "Tab": "\ue004", "Enter": "\ue007", "Escape": "\ue00c", "End": "\ue010", "Home": "\ue011",
@@ -102,6 +105,32 @@ class Browser:
         self.run("const one = document.querySelector(arguments[0]); one.focus(); one.select?.()", place)
         self.press(*text, "Enter")
 
+    def type(self, place, text):
+        """Replaces the text of an input."""
+        self.run("const one = document.querySelector(arguments[0]); one.focus(); one.value = ''", place)
+        if text:
+            self.press(*text)
+
+    def texts(self, place):
+        return self.run("return [...document.querySelectorAll(arguments[0])].map((one) => one.textContent)", place)
+
+    def wait_for(self, place, words):
+        until(f"{place} with {words!r}", lambda: words in self.text(place))
+
+    def download(self, place, directory):
+        """Follows a link, and returns the file that the browser saves for it."""
+        params = {"behavior": "allow", "downloadPath": str(directory)}
+        self.ask("POST", f"{self.session}/goog/cdp/execute", {"cmd": "Browser.setDownloadBehavior", "params": params})
+        file = directory / self.text(place)
+        self.enter(place)
+        until(file.name, lambda: file.exists() and file.stat().st_size)
+        return file
+
+    def errors(self):
+        """The errors that the browser has logged since the last call."""
+        log = self.ask("POST", f"{self.session}/se/log", {"type": "browser"})
+        return [line["message"] for line in log if line["level"] == "SEVERE"]
+
     def count(self, place):
         return self.run("return document.querySelectorAll(arguments[0]).length", place)
 
@@ -145,8 +174,8 @@ class Browser:
             (self.pictures / f"{name}.png").write_bytes(self.screenshot())
         flaws = self.run(LAYOUT)
         assert not flaws, f"{name}: {flaws}"
-        log = self.ask("POST", f"{self.session}/se/log", {"type": "browser"})
-        assert not [line for line in log if line["level"] == "SEVERE"], f"{name}: {log}"
+        errors = self.errors()
+        assert not errors, f"{name}: {errors}"
 
     def close(self):
         self.ask("DELETE", self.session)
@@ -171,7 +200,8 @@ def walk(browser, url):
     assert disabled == sorted(disabled)
     idle = browser.run("return [...document.querySelectorAll('#choices details')].map((one) => one.textContent)")
     assert [text.split(" (")[0] for text in idle] == ["No effect", "Beyond the bounds"], idle
-    assert "election timer" in idle[1], "node 2 may begin no ballot"
+    assert "election timer node 2 may begin 0 ballots (--ballots)" in idle[1], idle
+    assert browser.count(".choice:disabled") == browser.count(".choice .reason")
 
     # The browser's Back button goes back a step, and keeps the steps after it.
     browser.back()
@@ -253,6 +283,171 @@ def walk(browser, url):
             assert markup in browser.text("#steps") and not browser.count("img, #injected")
 
 
+def take(browser, node, words):
+    """Takes the step of a node whose label begins with these words."""
+    before = browser.run("return at")
+    script = """
+        const [node, words] = arguments;
+        const groups = [...document.querySelectorAll('#choices > .group')];
+        const group = groups.find((one) => one.firstChild.textContent === `at node ${node}`);
+        [...group.querySelectorAll('button')].find((one) => one.textContent.startsWith(words)).click();"""
+    browser.run(script, node, words)
+    browser.reaches(before + 1)
+
+
+def see_ignored_messages(browser, url, gallery):
+    """Acceptors ignore an old leader: a proposal that is sent too late, and one that is overtaken."""
+    browser.follow(f"{url}/walk")
+    assert not browser.count("#sent:not([hidden]), .cross")
+    for candidate in (0, 1):
+        for node, words in [(candidate, "election"), (2, "prepare"), (candidate, "promise")]:
+            take(browser, node, words)
+    take(browser, 0, "forward")
+    take(browser, 0, "flush")
+    assert "to node 1, node 2 ✗ it has promised 1.1" in browser.text("#sent") and browser.sees("#sent")
+    [row] = browser.texts(".row.ignored.at")
+    assert row.startswith("accept(1.0") and row.endswith("ignored: it has promised 1.1"), row
+    assert browser.count("#ring .cross") == browser.count("#lanes .ignored:not(.earlier) .cross") == 2
+    assert browser.sees(".row.ignored.at")
+    assert not [row for row in browser.texts(".row.ignored") if "lost" in row]
+    assert not [row for row in browser.texts(".row.loose") if "it has promised 1.1" in row], "it is not in flight"
+    browser.click("#choices summary", "No effect")
+    assert "it has promised 1.1" in browser.texts("#choices details[open] .reason")
+    browser.inspect("ignored")
+
+    browser.follow(f"{gallery}/story/too-late/walk")
+    browser.click("#steps .row", "node 1 receives prepare(1.2)")
+    browser.wait_for("#sentence", "will refuse")
+    assert browser.text(".row.ignored.at").endswith("accept(1.0, slot 0, A) ignored: it has promised 1.2")
+    [tip] = browser.run("return [...document.querySelectorAll('#ring .ignored')].map((one) => one.dataset.tip)")
+    assert "node 1 ignores accept(1.0, slot 0, A) from node 0: it has promised 1.2" in tip, tip
+    assert "prepare(1.0)" not in tip, "a message that has arrived was not ignored"
+    assert "promise(1.2, no votes) to node 2" in browser.text("#sent")
+    browser.inspect("overtaken")
+
+
+def ask_questions(browser, url):
+    """A search begins at the shown state, and a wrong expression gets the list of fields."""
+    browser.follow(f"{url}/walk")
+    take(browser, 1, "election")
+    take(browser, 2, "prepare")
+    browser.press("ArrowLeft")
+    [own] = browser.run("return links(at)")
+    browser.run("document.querySelector('#speed').value = 8")
+    browser.enter("#open-question")
+    assert browser.has_focus("#expression") and "after step 1" in browser.text("#question-from")
+    browser.inspect("question")
+    browser.enter("#expression", "nodes.exists(n, n.typo)")
+    browser.wait_for("#answer", "there is no field `typo`")
+    assert "promised" in browser.text("#answer") and browser.count("#question-help[hidden]")
+    browser.inspect("wrong-question")
+    browser.enter("#expression", "nodes[1].role == 'candidate'")
+    browser.wait_for("#answer", "true already")
+    browser.press("Tab", "Home")
+    assert browser.run("return at") == 1, "the page's keys do nothing behind a dialog"
+    browser.click("#examples button", "two nodes lead")
+    browser.wait_for("#say", TWO_LEAD)
+    until("end of the path", lambda: browser.run("return at === last() && !playing"))
+    assert browser.count("#ring .leads") == 2 and browser.run("return links()[0]") == own
+    assert not browser.count("dialog[open]")
+
+    browser.enter("#open-question")
+    browser.enter("#expression", "nodes[1].promised < 1.0")
+    browser.wait_for("#answer", "This never happens")
+    browser.press("Escape")
+    assert browser.has_focus("#open-question")
+    for example in browser.texts("#examples button")[1:]:
+        browser.follow(f"{url}/walk")
+        browser.enter("#open-question")
+        browser.click("#examples button", example)
+        browser.wait_for("#say", "A shortest path")
+
+
+def draw_graph(browser, url):
+    """The graph has the fields that are ticked, and a click on a box goes to its nearest state."""
+    small = urllib.parse.quote("slots = 1\nclients = 0\nvalues = 2\nlose = heartbeats\n")
+    browser.follow(f"{url}/own/{small}/walk")
+    take(browser, 0, "election")
+    browser.enter("#open-graph")
+    browser.wait_for("#graph-status", "boxes by role")
+    assert browser.text("#graph-status").startswith("Complete")
+    assert browser.text(".vertex") == "[candidate, follower, follower]" and browser.sees(".vertex")
+    graph = browser.run("return answerTo('walk/graph', graphQuery())")
+    assert (browser.count(".vertex"), browser.count(".edge")) == (len(graph["vertices"]), len(graph["edges"]))
+    browser.inspect("graph")
+    browser.point_at(".vertex")
+    assert "node 1: election timer" in browser.text("#exits") and browser.count(".edge.out")
+    browser.click(".vertex", "[leader, leader, follower]")
+    until("two leaders", lambda: browser.count("#ring .leads") == 2)
+    assert not browser.count("dialog[open]")
+
+    browser.follow(f"{url}/walk")
+    browser.enter("#open-graph")
+    for field in ("promised", "log"):
+        browser.run("document.querySelector(`#graph-fields [value=${arguments[0]}]`).click()", field)
+    browser.enter("#projection", "size(messages)")
+    browser.wait_for("#graph-status", "120 boxes by role; promised; log; size(messages)")
+    assert "Incomplete" in browser.text("#graph-status") and browser.sees(".vertex")
+    browser.inspect("large-graph")
+    browser.enter("#projection", "typo")
+    browser.wait_for("#graph-status", "there is no list `typo`")
+    assert not browser.count(".vertex")
+
+
+def change_bounds(browser, page):
+    """The form refuses wrong bounds, opens a scope with right ones, and then shows these."""
+    browser.follow(page)
+    browser.enter("#open-own")
+    browser.type("[name=replicas]", "5")
+    browser.enter("[name=quorums]", "many")
+    browser.wait_for("#own-status", "many")
+    assert browser.has_focus("[name=quorums][aria-invalid]") and browser.sees("#own-status")
+    assert all("400" in error for error in browser.errors())
+    browser.inspect("bounds")
+    browser.enter("[name=quorums]", "4,2")
+    browser.wait_for("#bounds", "4 voters elect and 2 accept")
+    assert browser.count("#log tbody button") == 5
+    take(browser, 0, "election")
+    browser.inspect("own-scope")
+
+    browser.enter("#open-own")
+    filled = browser.run("return [...new FormData(document.querySelector('#own form'))].filter(([, it]) => it)")
+    assert filled == [["replicas", "5"], ["quorums", "4,2"]], filled
+    browser.type("[name=replicas]", "")
+    browser.type("[name=quorums]", "")
+    browser.press("Enter")
+    browser.wait_for("#bounds", "3 replicas")
+
+
+def save_path(browser, page):
+    """Saves the steps up to the shown state in each format, and uses the files."""
+    browser.follow(page)
+    script = browser.run("return scripted()")
+    browser.run("document.querySelector('#speed').value = 8")
+    if browser.run("return isStory()"):
+        browser.press("End")
+    else:
+        browser.click("#witnesses button", "Show me")
+    until("end of the path", lambda: browser.steps() > script + 1 and browser.run("return at === last() && !playing"))
+    browser.press("ArrowLeft")
+    shown, links = browser.run("return [at, links(at)]")
+    with contextlib.ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        files = {}
+        for extension in ("path", "html", "mmd"):
+            browser.enter("#open-save")
+            browser.inspect("save")
+            files[extension] = browser.download(f"#formats [download$='.{extension}']", directory)
+        assert "sequenceDiagram" in files["mmd"].read_text(encoding="utf-8")
+        subprocess.run([CHECK, files["path"]], stdout=subprocess.DEVNULL, cwd=directory, check=True)
+        command = [CHECK, "explore", files["path"], "--address", "127.0.0.1:0"]
+        for address in (start(stack, command, r"(http://\S+)"), files["html"].as_uri()):
+            browser.follow(address)
+            assert browser.run("return [at, links()]") == [shown, links], address
+        assert not browser.count("header [id^=open-]:not([hidden])"), "a file has no server to ask"
+        browser.inspect("saved")
+
+
 def show_me(browser, url):
     """A script is shown as steps, and a witness plays from its end."""
     browser.follow(f"{url}/scope/overruled-leader/walk")
@@ -300,6 +495,18 @@ def visit_stateright(browser, url):
     browser.run("document.getElementById('walk').click()")
     until("our page", lambda: "step-down" in browser.text("#name"))
     browser.reaches(1)
+
+
+def see_stateright_at_once(browser, url, name):
+    """The state and the next actions are on the first screen, also after many steps."""
+    browser.open(url)
+    for steps in range(9):
+        until("step", lambda steps=steps: browser.count(".path-list li") == steps + 1)
+        until("next action", lambda: browser.count("#next-actions a"))
+        assert browser.sees("#current-state") and browser.sees("#next-actions li:last-child"), f"{name}: step {steps}"
+        if steps == 8 and browser.pictures:
+            (browser.pictures / f"stateright-{name}.png").write_bytes(browser.screenshot())
+        browser.click("#next-actions a[href]:not(.is-same-state)", "")
 
 
 def filter_scopes(browser, gallery):
@@ -439,11 +646,37 @@ def look_at_trace(browser, url):
     browser.run("find('slot 999')")
     until("answer", lambda: "no step has" in browser.text("#say"))
 
+    # A search tells what could have followed the shown state.
+    browser.follow(link)
+    assert browser.texts("header [id^=open-]:not([hidden])") == ["Ask a question"]
+    browser.enter("#open-question")
+    browser.enter("#expression", "nodes.exists(n, n.leads)")
+    browser.wait_for("#answer", "true already")
+    browser.enter("#expression", "nodes.exists(n, n.decided > 3)")
+    browser.wait_for("#answer", "could have followed")
+    assert "slot 3" in browser.text("#answer li:last-child"), browser.text("#answer")
+    browser.inspect("trace-question")
+
     # A link finds its step under another number, and warns if the step is missing.
     browser.follow(re.sub(r"around=\d+", "around=1", link))
     assert browser.run("return first() + at") == found and not browser.text("#say")
     browser.follow(link.replace("step=", "step=9"))
     assert "not among these steps" in browser.text("#say")
+
+
+def unpack_traces(directory):
+    """Unpacks the traces of an old release, and gives them today's header, which `check` demands.
+
+    Today's replica takes the same steps if it has no shortcuts and no flow control.
+    """
+    with tarfile.open(ROOT / "tests/data/released/06fb914.tar.xz") as archive:
+        archive.extractall(directory, filter="data")
+    for file in (directory / "traces").iterdir():
+        first, steps = file.read_text(encoding="utf-8").split("\n", 1)
+        begin = json.loads(first)["begin"]
+        begin["format"] = TRACE_FORMAT
+        begin["options"] |= {"shortcuts": False, "flow_control": False}
+        file.write_text(f"{json.dumps({'begin': begin})}\n{steps}", encoding="utf-8")
 
 
 def forge(directory):
@@ -536,9 +769,9 @@ def take_picture(stack):
 
 def test(stack, pictures):
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    with tarfile.open(ROOT / "tests/data/released/06fb914.tar.xz") as archive:
-        archive.extractall(directory, filter="data")
+    unpack_traces(directory)
     scope, gallery = serve(stack, "explore", SCOPE), serve(stack, "explore")
+    actors = serve(stack, "explore", "actor-model")
     trace = serve(stack, "replay", "traces", "--explore", directory=directory)
     violation = forge(directory)
     subprocess.run([CHECK, "explore", "--write", directory / "stories"], stdout=subprocess.DEVNULL, check=True)
@@ -550,6 +783,13 @@ def test(stack, pictures):
             place.mkdir(parents=True, exist_ok=True)
         with window(size, dark, place) as browser:
             walk(browser, scope)
+            see_ignored_messages(browser, scope, gallery)
+            ask_questions(browser, scope)
+            draw_graph(browser, scope)
+            change_bounds(browser, f"{scope}/walk" if dark else f"{gallery}/story/duel/walk")
+            save_path(browser, f"{scope}/walk" if dark else f"{gallery}/story/duel/walk")
+            see_stateright_at_once(browser, scope, SCOPE)
+            see_stateright_at_once(browser, actors, "actor-model")
             show_me(browser, gallery)
             filter_scopes(browser, gallery)
             play(browser, read_stories(browser, index))

@@ -8,6 +8,8 @@ function visible(element, {left, top, right, bottom}) {
     [left, top] = [Math.max(left, box.left), Math.max(top, box.top)];
     [right, bottom] = [Math.min(right, box.right), Math.min(bottom, box.bottom)];
   }
+  // The graph scrolls beneath its ruler.
+  if (element.closest('.sheet')) left = Math.max(left, document.querySelector('.ruler').getBoundingClientRect().right);
   // The slots of the log scroll beneath its first two columns.
   if (element.closest('#log tr > :nth-child(n+3)')) {
     left = Math.max(left, document.querySelector('#log th:nth-child(2)').getBoundingClientRect().right);
@@ -17,7 +19,9 @@ function visible(element, {left, top, right, bottom}) {
 
 const flaws = new Set();
 const labels = [];
-const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+// An open dialog covers the page.
+const front = document.querySelector('dialog[open]') ?? document.body;
+const texts = document.createTreeWalker(front, NodeFilter.SHOW_TEXT);
 while (texts.nextNode()) {
   const {parentElement: element, data: text} = texts.currentNode;
   if (!text.trim() || !element.checkVisibility() || element.closest('#tip, #marks')) continue;
@@ -26,13 +30,13 @@ while (texts.nextNode()) {
   for (const line of range.getClientRects()) {
     const box = visible(element, line);
     if (box) labels.push({...box, text, node: texts.currentNode});
-    const panel = element.closest('section')?.getBoundingClientRect() ?? {left: 0, right: innerWidth};
+    const panel = element.closest('section, dialog')?.getBoundingClientRect() ?? {left: 0, right: innerWidth};
     const isOutside = line.left < panel.left || line.right > panel.right;
-    if (isOutside && !element.closest('#log, #timeline li')) flaws.add(`“${text}” leaves its panel`);
+    if (isOutside && !element.closest('#log, #timeline li, #drawing')) flaws.add(`“${text}” leaves its panel`);
   }
 }
 
-for (const shape of document.querySelectorAll('.arrow, .head, .message:not([opacity="0"])')) {
+for (const shape of front.querySelectorAll('.arrow, .head, .cross, .edge, .message:not([opacity="0"])')) {
   const matrix = shape.getScreenCTM();
   for (let length = 0; length <= shape.getTotalLength(); length += 3) {
     const {x, y} = shape.getPointAtLength(length).matrixTransform(matrix);
@@ -52,7 +56,8 @@ labels.forEach((one, index) => {
   }
 });
 
-for (const panel of document.querySelectorAll('html, header, footer, section, #steps, #top, #told, #side > div')) {
+const PANELS = 'html, header, footer, section, dialog, #steps, #sent, #top, #told, #side > div, #own-fields';
+for (const panel of document.querySelectorAll(PANELS)) {
   if (panel.scrollWidth > panel.clientWidth + 1) flaws.add(`${panel.id || panel.tagName} is too wide`);
 }
 if (document.querySelector('main') && document.documentElement.scrollHeight > innerHeight) {
