@@ -302,6 +302,7 @@ def see_ignored_messages(browser, url, gallery):
     for candidate in (0, 1):
         for node, words in [(candidate, "election"), (2, "prepare"), (candidate, "promise")]:
             take(browser, node, words)
+    assert re.search("heartbeat.* ✗ lost in this scope", browser.text("#sent")), browser.text("#sent")
     take(browser, 0, "forward")
     take(browser, 0, "flush")
     assert "to node 1, node 2 ✗ it has promised 1.1" in browser.text("#sent") and browser.sees("#sent")
@@ -757,7 +758,7 @@ def with_palette(browser, png):
 def take_picture(stack):
     """The duel, at the step in which the second leader finds the first one's value."""
     gallery = serve(stack, "explore")
-    with window((1340, 790)) as browser:
+    with window((1340, 930)) as browser:
         browser.follow(f"{gallery}/story/duel/walk")
         second = "data.moments.findIndex(({nodes}) => nodes.filter(isLeading).length === 2)"
         browser.run(f"stand(data.story.decisive ?? {second})")
