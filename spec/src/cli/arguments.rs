@@ -122,6 +122,10 @@ pub(super) struct CustomScopeArguments {
     /// Memory limit of the process in MiB [default: 12288]
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = at_least_one)]
     pub(super) memory_mib: Option<u64>,
+    /// How many seconds to search for harm after a step has differed from the proved protocol; 0
+    /// for not at all [default: 60]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = whole_number)]
+    pub(super) harm_seconds: Option<u64>,
     /// Search for a violation of this property alone
     #[arg(long, value_name = "NAME")]
     pub(super) property: Option<String>,

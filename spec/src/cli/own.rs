@@ -58,6 +58,7 @@ pub(super) fn run(
     let arguments = CheckArguments {
         scopes: vec![subject.name.clone()],
         table: given.table,
+        harm_seconds: given.harm_seconds,
         is_other_machine: !catalogue.is_recorded(),
         header: Some(subject.header.clone()),
         threads,
