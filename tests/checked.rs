@@ -105,11 +105,11 @@ fn the_verdict_counts_the_scopes_of_the_record() {
     let record = directory.path().join("record.json");
     let digest = verdict_here().digest;
     for (larger, inductive, says) in [
-        (json!([]), json!(null), "checked, 2 of 5 scopes, 1 exhaustively, 1 by lists of cases, as "),
-        (json!([{}, {}]), json!(1), "checked, 4 of 5 scopes, 2 exhaustively, 1 by induction, 1 by lists of cases, "),
+        (json!([]), json!(null), "checked, 2 of 5 scopes, 1 exhaustively, 1 by random runs, as "),
+        (json!([{}, {}]), json!(1), "checked, 4 of 5 scopes, 2 exhaustively, 1 by induction, 1 by random runs, "),
     ] {
         let content = json!({"protocol": digest, "scopes": [{}, {}], "larger": larger, "all_larger": ["a", "b", "c"],
-            "seeded": 0, "cases": 1, "inductive": inductive});
+            "seeded": 1, "inductive": inductive});
         fs::write(&record, content.to_string()).expect("it can be written");
         let build_verdict = build_verdict(root, &record);
         assert!(build_verdict.checked && build_verdict.verdict.starts_with(says), "{build_verdict:?}");

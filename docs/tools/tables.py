@@ -28,7 +28,7 @@ def scopes(root: Path) -> str:
 
 def mutants(root: Path) -> str:
     rows = (
-        [f"`{it['name']}`", it["bug"], f"`{it.get('property', 'any')}`", f"`{it.get('scope', 'any')}`"]
+        [f"`{it['name']}`", it["bug"], f"`{it.get('property', 'test')}`", f"`{it.get('scope') or it['test']}`"]
         for file in (root / "spec/mutants").rglob("*.toml")
         for it in tomllib.loads(file.read_text(encoding="utf-8-sig"))["mutant"]
     )

@@ -1,4 +1,4 @@
-"""Runs the default scopes of the check on every small change of some files of the model.
+"""Runs the default scopes of the check, and the fixed cases, on every small change of some files of the model.
 
 Exits with 1 unless the mutants that pass the check are exactly those of spec/mutation/survivors.txt.
 A run that is stopped continues where it was, as long as the binary stays the same.
@@ -19,7 +19,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 import survivors
-from program import DIRECTORY, Failed, Program
+from program import CASES, DIRECTORY, Failed, Program
 
 NOTES = DIRECTORY / "notes.json"
 # A mutant may have far more states than the original, or infinitely many. Its search is given up
@@ -55,19 +55,19 @@ def known_bugs(files: set[str]) -> Counter[str]:
     """How many written mutants of `files` each scope refutes."""
     paths = [Path("spec/mutants", file).with_suffix(".toml") for file in files]
     tables = [tomllib.loads(path.read_text(encoding="utf-8-sig")) for path in paths if path.exists()]
-    return Counter(entry["scope"] for table in tables for entry in table["mutant"])
+    return Counter(entry.get("scope") or entry["test"] for table in tables for entry in table["mutant"])
 
 
 class Search:
     def __init__(self, program: Program, notes: Notes, threads: int, with_store: set[str]) -> None:
         self.program, self.notes, self.threads, self.with_store = program, notes, threads, with_store
         self._store_scopes = program.store_scopes()
-        self.lists_of_cases = {scope for scope, bounds in program.scopes().items() if "fixed cases" in bounds}
 
     def meets(self, name: str, scope: str) -> bool:
         """Whether the mutant `name` is tried in `scope`."""
-        if name.startswith("storage/") or scope.startswith("storage-"):
-            return name.startswith("storage/") and scope.startswith("storage-")
+        is_of_storage = scope.removeprefix(CASES).startswith("storage")
+        if name.startswith("storage/") or is_of_storage:
+            return name.startswith("storage/") and is_of_storage
         if name.startswith("store/"):
             return scope in self._store_scopes
         return scope not in self._store_scopes or name.partition(":")[0] in self.with_store
@@ -91,7 +91,7 @@ class Search:
         for name in names:
             if (scope := notes.refuted_in.get(name, "")) in last or not self.meets(name, scope):
                 notes.refuted_in.pop(name, None)
-        scopes = {scope: bounds for scope, bounds in scopes.items() if any(self.meets(name, scope) for name in names)}
+        scopes = [scope for scope in scopes if any(self.meets(name, scope) for name in names)]
         for scope in scopes:
             self._search(scope, [name for name in names if notes.refuted_in.get(name) == scope])
         known = known_bugs({name.partition(":")[0] for name in names})
@@ -170,7 +170,7 @@ def main() -> int:
         others = [name for name in listed.kinds if name in program.mutants]
         built = [name for name in names if name not in unviable]
         search = Search(program, notes, max(1, arguments.threads), listed.with_store)
-        last = search.lists_of_cases if arguments.cases_last else set()
+        last = program.cases() if arguments.cases_last else set()
         skipped = search.run(built, others, arguments.seconds, last)
 
     report = DIRECTORY / "report.txt"

@@ -7,6 +7,7 @@ import json
 import math
 import os
 import re
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -21,6 +22,8 @@ DIRECTORY = Path("target/mutation").absolute()
 CRATES = [Path("model", name, "src") for name in ("consensus", "storage", "store")]
 CONSENSUS = CRATES[0]
 MEMORY_MIB = 4096
+# The tests of fixed cases have names that begin so. They are run like scopes.
+CASES = "cases::"
 
 
 class Failed(Exception):
@@ -50,6 +53,7 @@ class Program:
                 raise Failed(f"{source(file)}: {error}") from None
         self._numbers = {name: number for number, name in enumerate(self.mutants)}
         self._check = DIRECTORY / "build/debug/check"
+        self._tests = DIRECTORY / "tests"
 
     def _sources(self, left_out: set[str]) -> dict[Path, bytes]:
         listed = subprocess.check_output([".ci/files"])
@@ -84,20 +88,31 @@ class Program:
         shared = str(Path(os.environ.get("CARGO_TARGET_DIR", "target")).absolute())
         variables = {"RUSTC_WORKSPACE_WRAPPER": "/usr/bin/env", "CARGO_BUILD_BUILD_DIR": shared}
         variables["CARGO_INCREMENTAL"] = "1"
-        command = ["cargo", "build", "--locked", "--bin", "check", "--target-dir", str(DIRECTORY / "build")]
-        if subprocess.run(command, cwd=copy, env=os.environ | variables).returncode != 0:
+        command = ["cargo", "build", "--locked", "--bin", "check", "--test", "spec"]
+        command += ["--target-dir", str(DIRECTORY / "build"), "--message-format", "json-render-diagnostics"]
+        built = subprocess.run(command, cwd=copy, env=os.environ | variables, stdout=subprocess.PIPE)
+        if built.returncode != 0:
             raise Failed("the mutants do not build; if one of them is to blame, list it as `unviable`")
-        return hashlib.sha256(self._check.read_bytes()).hexdigest()
+        messages = [json.loads(line) for line in built.stdout.splitlines()]
+        [tests] = [one["executable"] for one in messages if one.get("executable") and one["target"]["name"] == "spec"]
+        shutil.copy(tests, self._tests)
+        return hashlib.sha256(self._check.read_bytes() + self._tests.read_bytes()).hexdigest()
 
-    def scopes(self) -> dict[str, str]:
-        """The default scopes with their bounds."""
+    def cases(self) -> set[str]:
+        """The tests of fixed cases."""
+        listed = subprocess.check_output([self._tests, "--list"], text=True)
+        return set(re.findall(rf"^({CASES}(?!each_)\S+): test$", listed, re.M))
+
+    def scopes(self) -> list[str]:
+        """The default scopes, and the tests of fixed cases."""
         listed = subprocess.check_output([self._check, "--list"], text=True)
-        return dict(re.findall(r"^(\S+) +default .*(?:\n +(.*))?", listed, re.M))
+        return re.findall(r"^(\S+) +default ", listed, re.M) + sorted(self.cases())
 
     def store_scopes(self) -> set[str]:
         """The scopes that run the store, or storage."""
         listed = json.loads(subprocess.check_output([self._check, "--list", "--json", "-"]))
-        return {scope["name"] for scope in listed if scope["store"]}
+        cases = {name for name in self.cases() if name.startswith((f"{CASES}store::", f"{CASES}storage"))}
+        return cases | {scope["name"] for scope in listed if scope["store"]}
 
     def probe(self, scope: str, names: Iterable[str]) -> tuple[dict[str, bool], float]:
         """Searches `scope` without a mutant. Returns whether each of `names` could make a
@@ -114,10 +129,12 @@ class Program:
 
     def _run(self, scope: str, variables: dict[str, str], cpu_seconds: float) -> Run:
         # The limit is on CPU time, so that a verdict does not depend on the load of the machine.
-        limited = ["sh", "-c", f'ulimit -c 0; ulimit -t {math.ceil(cpu_seconds)}; exec "$@"', "sh", str(self._check)]
-        options = f"--threads 1 --shortening-seconds 0 --seconds 86400 --memory-mib {MEMORY_MIB} --json report.json"
+        limited = ["sh", "-c", f'ulimit -c 0; ulimit -t {math.ceil(cpu_seconds)}; exec "$@"', "sh"]
+        options = f"--threads 1 --shortening-seconds 0 --harm-seconds 0 --seconds 86400 --memory-mib {MEMORY_MIB}"
         with tempfile.TemporaryDirectory() as directory, tempfile.TemporaryFile() as output:
-            command = [*limited, scope, *options.split()]
+            is_test = scope.startswith(CASES)
+            search = [str(self._check), scope, *options.split(), "--json", "report.json"]
+            command = limited + ([str(self._tests), "--exact", scope, "--no-capture"] if is_test else search)
             # The backtrace of a mutant that panics takes longer than its search.
             # So does the digest of the sources for the page of a counterexample.
             environment = os.environ | variables | {"RUST_BACKTRACE": "0", "CHECK_NO_PAGE_DIGEST": "1"}
@@ -127,7 +144,7 @@ class Program:
             output.seek(0)
             stderr, report = output.read().decode(errors="replace"), Path(directory, "report.json")
             failure = _failure(status, report.read_text() if report.exists() else "", stderr)
-        return Run(failure, status == 0, usage.ru_utime + usage.ru_stime, stderr)
+        return Run("a case" if is_test and failure else failure, status == 0, usage.ru_utime + usage.ru_stime, stderr)
 
 
 def _failure(status: int, report: str, stderr: str) -> str:

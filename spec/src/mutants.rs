@@ -3,7 +3,8 @@
 //!
 //! A *mutant* is an entry of a table in `spec/mutants/`, or a patch, that puts one known bug into
 //! the sources. It names the property that the bug violates, and the scope (a bounded system to
-//! check) in which the violation must be found. For each mutant:
+//! check) in which the violation must be found. Or else it names a test that must fail. For each
+//! mutant:
 //!
 //! 1. Its edits are applied to a copy of the workspace, and the checker is built there
 //!    (`build_directory.rs`). To save build time, mutants that change only function bodies are
@@ -52,7 +53,9 @@ pub(crate) fn run(
     let mut mutants = mutant::select(catalogue, names, console)?;
     if let Some(scope) = agreement_in {
         catalogue.ensure_judged("agreement", &crate::cli::check::find(&scopes, &scope)?.name, true)?;
-        mutants.iter_mut().for_each(|it| (it.scope, it.property, it.alone) = (scope.clone(), "agreement".into(), true));
+        for it in &mut mutants {
+            (it.scope, it.property, it.test, it.alone) = (scope.clone(), "agreement".into(), None, true);
+        }
     }
     let chosen: Vec<&Mutant> = mutants.iter().collect();
     let page = console.root.join(matrix::PAGE);
@@ -121,6 +124,12 @@ fn refute(
     small: bool,
     row: &mut Row,
 ) -> Result<(), String> {
+    if let Some(test) = &mutant.test {
+        let began = now();
+        let passes = build_directory.passes_tests(program, &[test]);
+        row.seconds.reduced = began.elapsed().as_secs_f64();
+        return if passes? { Err("survived: its test passes".into()) } else { Ok(()) };
+    }
     if mutant.scope.is_empty() {
         let began = now();
         let run = build_directory.check(program, &[], None, true);

@@ -100,7 +100,6 @@ struct RecordWithCounts<'a> {
     stored: &'a StoredRecord,
     inductive: usize,
     seeded: usize,
-    cases: usize,
 }
 
 /// A fingerprint, with the digest of each crate of the model.
@@ -215,9 +214,8 @@ pub(crate) fn add(
 
 fn store(root: &Path, stored: &StoredRecord) -> Result<(), String> {
     let scopes = stored.record.scopes.iter().chain(&stored.record.larger);
-    let ScopesByMethod { inductive, seeded, cases, .. } =
-        count_by_method(scopes.map(|scope| method_of_built_in(&scope.name)));
-    let text = serde_json::to_string_pretty(&RecordWithCounts { stored, inductive, seeded, cases })
+    let ScopesByMethod { inductive, seeded, .. } = count_by_method(scopes.map(|scope| method_of_built_in(&scope.name)));
+    let text = serde_json::to_string_pretty(&RecordWithCounts { stored, inductive, seeded })
         .map_err(|error| format!("cannot encode {FILE}: {error}"))?;
     files::write(&root.join(FILE), &(text + "\n"))
 }

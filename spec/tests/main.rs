@@ -5,6 +5,7 @@
 
 mod agreement;
 mod calls;
+mod cases;
 mod clauses;
 mod documentation;
 mod engine;

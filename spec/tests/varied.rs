@@ -6,6 +6,7 @@ mod identity;
 mod store;
 mod values;
 
+use crate::cases;
 use crate::documentation::{read, root};
 use paxos_rules::scopes::{fields, standalone};
 use serde::de::DeserializeOwned;
@@ -72,8 +73,12 @@ impl Fields {
         }
     }
 
+    /// Adds the values of a standalone scope, or of a test of fixed cases.
     fn add_standalone(&mut self, name: &'static str) {
-        self.add(name, || assert_eq!((standalone::find(name).unwrap().explore)().broken, None));
+        match cases::TESTS.iter().chain(cases::store::TESTS).find(|(test, _)| *test == name) {
+            Some((_, test)) => self.add(name, test),
+            None => self.add(name, || assert_eq!((standalone::find(name).unwrap().explore)().broken, None)),
+        }
     }
 
     /// Fails unless all variants of the `enums` occur, every field varies, and the page says so.
@@ -120,7 +125,7 @@ fn assert_constants(section: &str, directory: &str, exempt: &[(&str, &str)]) {
     mutants.retain(|mutant| mutant.edits.iter().all(|edit| edit.file.starts_with(directory)));
     let row = |name: String| {
         let bug = format!("`{name}` is one less");
-        let scope = mutants.iter().find(|it| it.bug == bug).and_then(|it| it.scope.as_ref());
+        let scope = mutants.iter().find(|it| it.bug == bug).and_then(|it| it.scope.as_ref().or(it.test.as_ref()));
         let why = exempt.iter().find(|it| it.0 == name).map(|(_, why)| format!("none: {why}"));
         let cell = scope.map(|scope| format!("`{scope}`")).or(why);
         format!("| `{name}` | {} |\n", cell.unwrap_or_else(|| panic!("add a mutant whose bug is: {bug}")))

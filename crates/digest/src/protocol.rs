@@ -45,18 +45,12 @@ pub struct ScopesByMethod {
     pub inductive: usize,
     /// Random runs with fixed seeds.
     pub seeded: usize,
-    /// Lists of cases.
-    pub cases: usize,
 }
 
 impl fmt::Display for ScopesByMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let methods = [
-            (self.exhaustive, "exhaustively"),
-            (self.inductive, "by induction"),
-            (self.seeded, "by random runs"),
-            (self.cases, "by lists of cases"),
-        ];
+        let methods =
+            [(self.exhaustive, "exhaustively"), (self.inductive, "by induction"), (self.seeded, "by random runs")];
         let used = methods.iter().filter(|(count, _)| *count > 0).map(|(count, how)| format!("{count} {how}"));
         f.write_str(&used.collect::<Vec<_>>().join(", "))
     }
@@ -106,10 +100,10 @@ pub fn verdict_on(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsS
     let record = read_model_check_record(record);
     let coverage = scopes.map(|Scopes { checked, total }| {
         let count = |method: &str| record[method].as_u64().map(|count| count as usize);
-        let methods = count("seeded").zip(count("cases")).map(|(seeded, cases)| {
+        let methods = count("seeded").map(|seeded| {
             let inductive = count("inductive").unwrap_or(0);
-            let exhaustive = checked.saturating_sub(inductive + seeded + cases);
-            format!("{}, ", ScopesByMethod { exhaustive, inductive, seeded, cases })
+            let exhaustive = checked.saturating_sub(inductive + seeded);
+            format!("{}, ", ScopesByMethod { exhaustive, inductive, seeded })
         });
         format!("{checked} of {total} scopes, {}", methods.unwrap_or_default())
     });

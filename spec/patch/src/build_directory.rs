@@ -67,12 +67,35 @@ impl MutantWorkspace {
     /// Builds `binaries` from the copy in its current state, and returns their directory. `options`
     /// are passed to cargo. An error is the compiler's first error, on one line.
     pub fn build(&self, binaries: &[&str], options: &[&str]) -> Result<PathBuf, String> {
-        let target = self.root.join(BUILD_DIRECTORY).join("build");
+        let mut cargo = self.cargo_build("short");
+        cargo.args(options).args(binaries.iter().flat_map(|binary| ["--bin", binary]));
+        let ended = run(&mut cargo, "cargo", BUILD_TIMEOUT_SECONDS)?;
+        if ended.status.success() { Ok(self.target().join("debug")) } else { Err(ended.said("error")) }
+    }
+
+    /// Builds the test program `name` like [`Self::build`], and returns its path.
+    pub fn build_test(&self, name: &str) -> Result<PathBuf, String> {
+        self.build(&[], &["--test", name])?;
+        // The file's name has a hash, which only cargo's messages tell. Nothing is built again.
+        let messages = self.cargo_build("json").args(["--test", name]).output();
+        let messages = messages.map_err(|error| format!("cannot run cargo: {error}"))?.stdout;
+        let all =
+            serde_json::Deserializer::from_slice(&messages).into_iter::<serde_json::Value>().map_while(Result::ok);
+        let mut of_test = all.filter(|it| it["target"]["name"] == name);
+        let path = of_test.find_map(|it| it["executable"].as_str().map(PathBuf::from));
+        path.ok_or_else(|| format!("cargo names no program for the test `{name}`"))
+    }
+
+    fn target(&self) -> PathBuf {
+        self.root.join(BUILD_DIRECTORY).join("build")
+    }
+
+    fn cargo_build(&self, message_format: &str) -> std::process::Command {
         let mut cargo = cargo();
         // Pass `--workspace`, so that dependencies get the same features as in a normal build and
         // need not be recompiled.
-        cargo.args(["build", "--quiet", "--locked", "--workspace", "--message-format", "short"]).args(options);
-        cargo.args(binaries.iter().flat_map(|binary| ["--bin", binary])).arg("--target-dir").arg(&target);
+        cargo.args(["build", "--quiet", "--locked", "--workspace", "--message-format", message_format]);
+        cargo.arg("--target-dir").arg(self.target());
         // Incremental compilation pays off, because consecutive builds differ little.
         cargo.env("CARGO_INCREMENTAL", "1").env("CARGO_TERM_COLOR", "never").current_dir(&self.copy);
         if cfg!(unix) {
@@ -87,8 +110,7 @@ impl MutantWorkspace {
                 cargo.env("CARGO_BUILD_BUILD_DIR", self.root.join("target"));
             }
         }
-        let ended = run(&mut cargo, "cargo", BUILD_TIMEOUT_SECONDS)?;
-        if ended.status.success() { Ok(target.join("debug")) } else { Err(ended.said("error")) }
+        cargo
     }
 }
 

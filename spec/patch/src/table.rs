@@ -43,6 +43,8 @@ pub struct Entry {
     pub scope: Option<String>,
     /// The property that the model checker must report as violated.
     pub property: Option<String>,
+    /// In place of `scope` and `property`: the test in `spec/tests/cases/` that must fail.
+    pub test: Option<String>,
     /// Whether the model checker checks only `property`, and ignores all other properties.
     #[serde(default)]
     pub alone: bool,

@@ -1,6 +1,6 @@
 //! The rules that the replica must keep, the scopes in which they are checked, and the verdict.
 //!
-//! This crate has the lists of scopes and of cases. They are large but run only briefly, so the
+//! This crate has the lists of scopes. They are large but run only briefly, so the
 //! crate is not optimised. It re-exports the properties and the searches from `paxos-rules-core`,
 //! in `core/`, whose modules have the same names.
 //!
@@ -16,13 +16,13 @@
 //! may change in any release.
 
 #![forbid(unsafe_code)]
+#![allow(missing_docs, reason = "only the check and its tests use most items")]
 
 pub mod scopes;
 pub mod store;
 
-pub use paxos_rules_core::{actor_model, collections};
+pub use paxos_rules_core::{actor_model, collections, ensure, same, storage};
 #[doc(inline)]
 pub use paxos_rules_core::{bounds, display, properties, recorded, refinement, verdict};
 
 use paxos_engine as engine;
-use paxos_rules_core::storage;

@@ -134,7 +134,7 @@ mod tests {
     use paxos_rules::scopes::standalone::{Found, StandaloneScope};
 
     #[test]
-    fn a_list_of_cases_runs_in_full_when_simulated_and_cannot_be_explored() {
+    fn a_scope_without_a_model_runs_in_full_when_simulated_and_cannot_be_explored() {
         let alone = StandaloneScope {
             method: paxos_rules::scopes::standalone::Method::SingleSteps,
             name: "toy",

@@ -87,18 +87,13 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "raise-keeps-members" => "Raising the feature level above 1 does not change the members.",
         "raise-waits-for-all" => "The level is raised above 1 only if every member supports that.",
         "commands-wait-for-level" => "No command is proposed before the upgrade to its feature level is decided.",
-        "minority-limits-nobody" => "Values are refused for lack of memory only if no quorum can hold the data.",
-        "login-lasts-its-ttl" => "A wrong wall clock neither ends nor prolongs a login at a node that runs.",
         "lease-stays-with-owner" => "No other user locks the owner of a lease out, or takes its empty lease.",
-        "rewrites-use-up-no-leases" => {
-            "Rewriting one key with a new lease each time never prevents others from getting a lease."
-        }
         "remaining-time-is-true" => "A lease lasts about as long as any node says, and no timer runs ahead.",
         "founded-as-marked" => {
             "A new cluster starts at the lowest feature level requested by the nodes that elect its leader."
         }
         "one-committed" => "No two nodes commit different values in one slot.",
-        "identity-as-specified" => "Each rule of bootstrap, admission and fencing decides as its listed cases say.",
+        "identity-as-specified" => "Each rule of bootstrap, admission and fencing obeys its laws.",
         "repair-is-allowed" => "A damaged store is replaced only after its demotion, and only one at a time.",
         "commit-survives" => "A restart gives the last commit or the one in flight, unless a needed sector is damaged.",
         "delete-is-answered" => {
@@ -115,8 +110,6 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "old-cluster-ends" => "An old node that reaches its cluster's successor is fenced, and a drill fences nobody.",
         "storage-as-specified" => "In each listed case, storage takes exactly the actions that the case describes.",
         "settings-as-specified" => "Changes of members and settings do what a simple reference model does.",
-        "roles-as-specified" => "In each phase of a change of members, a node acts as its role allows.",
-        "steps-as-specified" => "In each listed case, a node takes exactly the step that the case describes.",
         "machine-as-specified" => "The key-value store does what a naive one does, for each command in each state.",
         "store-as-specified" => "The store with revisions replies, reads and watches as a naive one does.",
         "runs-keep-all-rules" => "Long random runs with all features violate no property of replicas.",

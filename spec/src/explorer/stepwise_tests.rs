@@ -139,7 +139,6 @@ fn a_panic_in_a_script_of_identity_is_its_last_step() {
 
 #[test]
 fn a_scope_that_is_no_search_says_what_it_checks() {
-    // Some lists of cases end with a search.
     for alone in
         standalone::all().into_iter().filter(|it| !method_of(it.name, it.bounds).is_exhaustive() && it.ui().is_none())
     {

@@ -197,7 +197,7 @@ impl<'a> Gallery<'a> {
         });
         let scopes =
             self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|ListedScope { name, description }| {
-                let is_search = !matches!(method_in(self.catalogue, &name), Method::Seeded | Method::Cases);
+                let is_search = method_in(self.catalogue, &name) != Method::Seeded;
                 let ui = is_search.then(|| scope_path(&name));
                 let href = has_walk(&name).then(|| scope_path(&name) + "walk").or(ui.clone());
                 // Another machine has only a few scopes.

@@ -190,7 +190,7 @@ fn the_leader_of_the_bug_ignores_the_repeated_chunk() {
 #[test]
 fn a_scope_without_a_page_is_listed_without_a_link() {
     let index = GALLERY.index(Layout::Served);
-    assert!(index.contains("replica-cases") && !index.contains("replica-cases/walk"));
+    assert!(index.contains("wide-numbers") && !index.contains("wide-numbers/walk"));
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn scopes_are_built_on_demand_and_only_a_few_are_kept() {
     assert_eq!(gallery.open.lock().len(), OPEN_MAX);
     for url in [
         "/scope/none/walk",
-        "/scope/replica-cases/walk",
+        "/scope/wide-numbers/walk",
         "/story/none/walk",
         "/story",
         "/walk",

@@ -35,6 +35,8 @@ pub(super) struct BuildDirectory {
 #[derive(Clone)]
 pub(super) struct Program {
     pub(super) path: PathBuf,
+    /// The program of the tests in `spec/tests/`, if one of its mutants names a test.
+    pub(super) tests: Option<PathBuf>,
     pub(super) number: usize,
 }
 
@@ -61,16 +63,21 @@ impl BuildDirectory {
     /// `number`.
     pub(super) fn make(&self, mutant: &Mutant, number: usize) -> Result<Program, String> {
         self.sources.restore_and_apply_changes(&self.changes(mutant)?)?;
-        self.build(number)
+        self.build(number, mutant.test.is_some())
     }
 
     /// Builds the checker with `files` replacing the workspace's files of the same paths. The
     /// executable is saved as `check-N`, where N is `number`.
-    pub(super) fn make_joined(&self, files: &BTreeMap<PathBuf, String>, number: usize) -> Result<Program, String> {
+    pub(super) fn make_joined(
+        &self,
+        files: &BTreeMap<PathBuf, String>,
+        number: usize,
+        with_tests: bool,
+    ) -> Result<Program, String> {
         self.sources.restore()?;
         let write = |(file, text): (&PathBuf, &String)| fs::write(self.sources.copy().join(file), text);
         files.iter().try_for_each(write).map_err(|error| format!("cannot write the joined mutants: {error}"))?;
-        self.build(number)
+        self.build(number, with_tests)
     }
 
     /// The text of a file of the workspace.
@@ -79,13 +86,29 @@ impl BuildDirectory {
     }
 
     /// Builds the checker in the copy, and saves the executable as `check-N`, where N is `number`.
-    fn build(&self, number: usize) -> Result<Program, String> {
+    fn build(&self, number: usize, with_tests: bool) -> Result<Program, String> {
         let built = self.sources.build(&["check"], &[]).map_err(|why| format!("the check does not build: {why}"))?;
         let suffix = std::env::consts::EXE_SUFFIX;
         let path = self.checks.join(format!("check-{number}{suffix}"));
         copy_executable(&built.join(format!("check{suffix}")), &path)
             .map_err(|error| format!("cannot copy the check: {error}"))?;
-        Ok(Program { path, number })
+        let tests = with_tests.then(|| self.checks.join(format!("tests-{number}{suffix}")));
+        if let Some(tests) = &tests {
+            let built = self.sources.build_test("spec").map_err(|why| format!("the tests do not build: {why}"))?;
+            copy_executable(&built, tests).map_err(|error| format!("cannot copy the tests: {error}"))?;
+        }
+        Ok(Program { path, tests, number })
+    }
+
+    /// Whether the tests with these `names` pass. A name that no test has counts as a pass.
+    pub(super) fn passes_tests(&self, program: &Program, names: &[&str]) -> Result<bool, String> {
+        let mut tests = Command::new(program.tests.as_ref().ok_or("the tests were not built")?);
+        tests.current_dir(self.sources.copy()).env(SWITCH, program.number.to_string()).arg("--exact").args(names);
+        let ended = run(&mut tests, "the test", CHECK_SECONDS)?;
+        match ended.status.code() {
+            Some(status @ (0 | 101)) => Ok(status == 0),
+            _ => Err(format!("the test ended with {}: {}", ended.status, ended.said("error"))),
+        }
     }
 
     /// Whether random combinations of features violate a property within `seconds`.

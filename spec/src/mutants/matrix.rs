@@ -10,6 +10,9 @@ pub const BEGIN: &str = "<!-- mutants:begin -->";
 /// The line after the matrix.
 pub const END: &str = "<!-- mutants:end -->";
 
+/// Stands for the property of a mutant that a test refutes. The test's name stands for its scope.
+const BY_TEST: &str = "test";
+
 /// The time that a mutant took, in seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Seconds {
@@ -46,7 +49,8 @@ pub struct Row {
 
 impl Row {
     pub(super) fn new(mutant: &Mutant) -> Row {
-        let Mutant { name, description, property, scope, .. } = mutant.clone();
+        let Mutant { name, description, property, scope, test, .. } = mutant.clone();
+        let (property, scope) = test.map_or((property, scope), |test| (BY_TEST.into(), test));
         Row { mutant: name, description, property, scope, ..Row::default() }
     }
 
@@ -59,13 +63,14 @@ impl Row {
         }
         match &self.failure {
             Some(failure) => format!("FAILED: {failure} ({took})"),
+            None if self.property == BY_TEST => format!("refuted by the test {} ({took})", self.scope),
             None => format!("refuted by {} in {} steps ({took})", self.property, self.steps),
         }
     }
 
     fn cells(&self) -> [String; 7] {
         let found = |number: String| {
-            if self.failure.is_some() && self.steps == 0 { "–".into() } else { number }
+            if self.property == BY_TEST || self.failure.is_some() && self.steps == 0 { "–".into() } else { number }
         };
         [
             self.mutant.clone(),

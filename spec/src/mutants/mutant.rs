@@ -30,6 +30,8 @@ pub struct Mutant {
     pub scope: String,
     /// The property that it breaks. Empty for a patch without a header.
     pub property: String,
+    /// The test in `spec/tests/` that it fails. Then `scope` and `property` are empty.
+    pub test: Option<String>,
     /// Whether the check of this mutant ignores all properties except `property`. This is for a
     /// mutant that would violate another property first.
     pub alone: bool,
@@ -41,14 +43,16 @@ pub struct Mutant {
 
 impl Mutant {
     fn of_entry(entry: &Entry, root: &Path) -> Result<Mutant, String> {
-        let (Some(scope), Some(property)) = (entry.scope.clone(), entry.property.clone()) else {
-            return Err(entry.error("give it a `scope` and a `property`"));
+        let (scope, property) = match (entry.scope.clone(), entry.property.clone(), &entry.test) {
+            (Some(scope), Some(property), None) => (scope, property),
+            (None, None, Some(_)) => Default::default(),
+            _ => return Err(entry.error("give it either a `scope` and a `property`, or a `test`")),
         };
         let changed: BTreeSet<PathBuf> = collect(entry.edits.iter().map(|edit| edit.file.clone()));
-        let Entry { name, bug: description, from, alone, table, .. } = entry.clone();
+        let Entry { name, bug: description, from, test, alone, table, .. } = entry.clone();
         let file = root.join(table);
         let changed = Vec::from_iter(changed);
-        Ok(Mutant { name, description, from, scope, property, alone, file, changed })
+        Ok(Mutant { name, description, from, scope, property, test, alone, file, changed })
     }
 
     /// The files of the workspace at `root` that the mutant changes; at least one.
@@ -92,8 +96,9 @@ pub(super) fn select(
     }
     let scopes = catalogue.scopes();
     let scopes: Vec<&str> = scopes.iter().map(|scope| scope.name.as_str()).collect();
-    for mutant in mutants.iter().filter(|mutant| table::is_mutant_table_file(&mutant.file) || !mutant.scope.is_empty())
-    {
+    let names_scope =
+        |it: &&Mutant| it.test.is_none() && (table::is_mutant_table_file(&it.file) || !it.scope.is_empty());
+    for mutant in mutants.iter().filter(names_scope) {
         let known = if scopes.contains(&mutant.scope.as_str()) {
             catalogue.ensure_judged(&mutant.property, &mutant.scope, true)
         } else {

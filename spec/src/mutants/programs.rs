@@ -8,7 +8,10 @@ use super::{
 };
 use crate::cli::console::Console;
 use mutant_patch::joined::{Bodies, join};
-use std::{cell::LazyCell, collections::BTreeMap};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// A mutant's program, or the reason why there is none, in one line.
 pub(super) struct BuildResult {
@@ -50,7 +53,7 @@ pub(super) fn build(
     // first time that a build with mutants fails. If the unchanged sources fail too, no mutant is
     // at fault.
     let original = LazyCell::new(|| {
-        let program = build_directory.make_joined(&BTreeMap::new(), 0);
+        let program = build_directory.make_joined(&BTreeMap::new(), 0, false);
         let right = program.and_then(|program| ensure_passes(build_directory, &program, control));
         right.map_err(|error| format!("no mutant is at fault: {error}"))
     });
@@ -61,7 +64,8 @@ pub(super) fn build(
             continue;
         }
         let began = now();
-        match build_joined(build_directory, &group, &bodies, control) {
+        let tests = BTreeSet::from_iter(group.iter().filter_map(|place| mutants[*place].test.as_deref()));
+        match build_joined(build_directory, &group, &bodies, control, &Vec::from_iter(tests)) {
             Ok(program) => {
                 let seconds = began.elapsed().as_secs_f64();
                 let _ = writeln!(console.err, "{} mutants are one binary, built in {seconds:.1} s", group.len());
@@ -100,18 +104,23 @@ fn number(place: usize) -> usize {
     place + 1
 }
 
-/// Builds one program with all mutants of `group`.
+/// Builds one program with all mutants of `group`, which name these `tests`.
 fn build_joined(
     build_directory: &BuildDirectory,
     group: &[usize],
     bodies: &BTreeMap<usize, Vec<Bodies>>,
     control: &[&str],
+    tests: &[&str],
 ) -> Result<Program, String> {
     let members: Vec<(usize, &[Bodies])> =
         group.iter().map(|place| (number(*place), bodies[place].as_slice())).collect();
     let files = join(&members, |file| build_directory.read(file))?;
-    let program = build_directory.make_joined(&files, number(group[0]))?;
-    ensure_passes(build_directory, &Program { number: 0, ..program.clone() }, control)?;
+    let program = build_directory.make_joined(&files, number(group[0]), !tests.is_empty())?;
+    let original = Program { number: 0, ..program.clone() };
+    ensure_passes(build_directory, &original, control)?;
+    if !tests.is_empty() && !build_directory.passes_tests(&original, tests)? {
+        return Err("without a mutant, a test that they name fails".into());
+    }
     Ok(program)
 }
 

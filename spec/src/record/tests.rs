@@ -122,9 +122,9 @@ fn an_unreadable_record_or_source_is_reported_in_one_line() {
 #[test]
 fn the_record_counts_the_methods_of_default_and_larger_scopes() {
     let root = workspace();
-    let default = ["hole", "store-seeded", "store-cases", "store-bulk"].map(samples::report);
+    let default = ["hole", "store-seeded", "store-seeded-wide", "store-users"].map(samples::report);
     let larger = [samples::report("one-step-from-anywhere-owners")];
     write(root.path(), &fingerprint(root.path()).unwrap(), &default, Some(&larger)).unwrap();
     let record: serde_json::Value = serde_json::from_slice(&fs::read(root.path().join(FILE)).unwrap()).unwrap();
-    assert_eq!(["inductive", "seeded", "cases"].map(|method| record[method].as_u64()), [1, 1, 2].map(Some));
+    assert_eq!(["inductive", "seeded"].map(|method| record[method].as_u64()), [1, 2].map(Some));
 }

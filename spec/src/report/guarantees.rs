@@ -56,7 +56,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         sentence: "Each step follows the abstract protocol (TLA+, proved with Z3).",
         property: "refines-spec",
         event: "a replica promises, votes or decides",
-        supporting: &["inductive-invariant", "steps-as-specified", "same-when-wide", "runs-keep-all-rules"],
+        supporting: &["inductive-invariant", "same-when-wide", "runs-keep-all-rules"],
     },
     Guarantee {
         topic: "linearizable",
@@ -91,14 +91,14 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         sentence: "A request that begins after its permission was removed is refused.",
         property: "removed-permission-holds",
         event: "a user without permission sends a request",
-        supporting: &["lease-stays-with-owner", "login-lasts-its-ttl"],
+        supporting: &["lease-stays-with-owner"],
     },
     Guarantee {
         topic: "leases",
         sentence: "A lease never expires before its TTL after a renewal was sent.",
         property: "lease-lasts-its-ttl",
         event: "a lease expires",
-        supporting: &["lease-takes-its-keys", "lease-ends", "remaining-time-is-true", "rewrites-use-up-no-leases"],
+        supporting: &["lease-takes-its-keys", "lease-ends", "remaining-time-is-true"],
     },
     Guarantee {
         topic: "exactly once",
@@ -119,7 +119,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         sentence: "Once faults end, a leader emerges and answers every request.",
         property: "progress",
         event: "faults end, and each node is given a write and a read",
-        supporting: &["timers-set", "timers-as-long", "delete-is-answered", "minority-limits-nobody"],
+        supporting: &["timers-set", "timers-as-long", "delete-is-answered"],
     },
     Guarantee {
         topic: "snapshots",
@@ -133,7 +133,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         sentence: "While members change, each slot uses those that the log defines.",
         property: "members",
         event: "a leader proposes after a change of members",
-        supporting: &["unlisted-gets-nothing", "successors-have-all", "settings-as-specified", "roles-as-specified"],
+        supporting: &["unlisted-gets-nothing", "successors-have-all", "settings-as-specified"],
     },
     Guarantee {
         topic: "upgrades",

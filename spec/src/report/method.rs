@@ -29,7 +29,7 @@ pub(crate) fn method_of(name: &str, bounds: &str) -> Method {
 /// Programs build their scopes from released types, which have no field for the method. They can
 /// state it only in the bounds, and their seeded runs must not be reported as exhaustive.
 fn method_of_unlisted_scope(bounds: &str) -> Method {
-    let phrases = [("seeded", Method::Seeded), ("fixed cases", Method::Cases), ("coarse steps", Method::CoarseSteps)];
+    let phrases = [("seeded", Method::Seeded), ("coarse steps", Method::CoarseSteps)];
     let stated = phrases.into_iter().find(|(phrase, _)| bounds.contains(phrase));
     stated.map_or(Method::SingleSteps, |(_, method)| method)
 }
@@ -53,7 +53,6 @@ pub(crate) fn count_by_method(methods: impl IntoIterator<Item = Method>) -> Scop
             Method::SingleSteps | Method::CoarseSteps => counts.exhaustive += 1,
             Method::Induction => counts.inductive += 1,
             Method::Seeded => counts.seeded += 1,
-            Method::Cases => counts.cases += 1,
         }
     }
     counts

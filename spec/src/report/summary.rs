@@ -1,7 +1,7 @@
 //! The verdict at the end of a run: what it showed, what it did not check, and what to try next.
 //!
 //! The last line says how the run ended. A guarantee is stated only if an exhaustive search has
-//! reached its event, and never after a failure. Induction, seeded runs and lists of cases add to
+//! reached its event, and never after a failure. Induction and seeded runs add to
 //! no count of states. The text uses no term that needs the glossary. For a run that has passed, it
 //! has at most 48 lines of 100 columns.
 

@@ -96,10 +96,10 @@ const STATES_MAX: usize = 2500;
 const STANDALONE: [&str; 7] = [
     "key-value-machine",
     "settings-operations",
-    "member-roles",
-    "upgrades",
+    "cases::member_roles",
+    "cases::upgrades",
     "states-that-differ",
-    "replica-cases",
+    "cases::replica",
     ONLY_WIDTH,
 ];
 

@@ -44,7 +44,7 @@ fn every_field_of_records_and_handshakes_is_varied() {
         let scope = identity::find(name).unwrap();
         fields.add(name, || assert!(scope.search(&RunOptions::default(), None).report.exhausted));
     }
-    ["identity-cases", ONLY_WIDTH].into_iter().for_each(|name| fields.add_standalone(name));
+    ["cases::identity", ONLY_WIDTH].into_iter().for_each(|name| fields.add_standalone(name));
     let enums = [
         ("Record.origin", variants::<Origin>()),
         ("Record.fence", variants::<Fence>()),

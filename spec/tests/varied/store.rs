@@ -40,12 +40,12 @@ const EXCUSED: &[(&str, &str)] = &[
     (".checksum", "has 32 bits"),
     ("Command.RaiseFloor", "refused at level 2; see `store-below-level-2`"),
     ("Command.Write", "refused at level 2; see `store-below-level-2`"),
-    (".index", "has 32 bits; `store-capacity` reaches the largest revision, with 17"),
+    (".index", "has 32 bits; `cases::store::capacity` reaches the largest revision, with 17"),
     (".level", "is 2 to 5, and stays so in a scope"),
     (".history_bytes", "**not covered**: more bits take 4 GiB of history"),
     ("Spared.bytes", "**not covered**: more bits take a write of 4 GiB"),
-    ("LimitRequests.", "is below a ceiling, which `store-quotas` has from both sides"),
-    ("Quotas.requests.", "is below a ceiling, which `store-quotas` has from both sides"),
+    ("LimitRequests.", "is below a ceiling, which `cases::store::quotas` has from both sides"),
+    ("Quotas.requests.", "is below a ceiling, which `cases::store::quotas` has from both sides"),
     ("holders[].serial", "counts the changes of users, as `Users.last_serial` does"),
     ("accounts[].tokens", "a user has two at most"),
     (".account.tokens", "a user has two at most"),
@@ -56,7 +56,8 @@ const EXCUSED: &[(&str, &str)] = &[
 fn every_field_of_requests_and_of_stored_items_is_varied() {
     let mut fields = Fields::new(&LAYOUT);
     let scopes = standalone::all().into_iter().filter(|it| it.default && it.property == "store-as-specified");
-    scopes.for_each(|scope| fields.add_standalone(scope.name));
+    let tests = crate::cases::store::TESTS.iter().map(|(name, _)| *name);
+    scopes.map(|scope| scope.name).chain(tests).for_each(|name| fields.add_standalone(name));
     let enums = [
         ("Command", variants::<Command>()),
         ("Command.Call.caller", variants::<Caller>()),

@@ -3,12 +3,12 @@
 use super::probe::{Broken, Tally};
 
 /// A law in words, and its verdict on a situation. The verdict is `None` if the law does not apply.
-pub(crate) type Law<T> = (&'static str, fn(&T) -> Option<bool>);
+pub type Law<T> = (&'static str, fn(&T) -> Option<bool>);
 
 /// Checks `laws` in all `situations`. `describe` tells the steps that lead to a situation.
 ///
 /// A law that applies to no situation counts as violated, because it could not fail.
-pub(crate) fn check_laws<T>(
+pub fn check_laws<T>(
     tally: &Tally,
     laws: &[Law<T>],
     situations: impl Iterator<Item = T>,

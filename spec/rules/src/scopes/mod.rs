@@ -11,13 +11,11 @@
 
 pub mod catalogue;
 pub mod comparisons;
-mod identity_cases;
-pub(crate) mod law;
-mod membership;
-pub(crate) mod plan_cases;
+pub mod identity_laws;
+pub mod law;
 pub(crate) mod plan_laws;
-pub(crate) mod probe;
-mod replica_cases;
+pub mod probe;
+mod settings_operations;
 pub mod standalone;
 mod widths;
 

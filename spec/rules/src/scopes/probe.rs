@@ -25,11 +25,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 /// The steps to a violation, and the reason for it.
-pub(crate) type Broken = (Vec<String>, String);
+pub type Broken = (Vec<String>, String);
 /// The messages of a step, each with its receiver.
-pub(super) type Sends = Vec<(usize, Msg)>;
+pub type Sends = Vec<(usize, Msg)>;
 /// A set of node numbers.
-pub(super) type Nodes = BTreeSet<usize>;
+pub type Nodes = BTreeSet<usize>;
 
 /// The number of steps between two checks of the time limit. A scope with fewer steps always runs
 /// to its end.
@@ -40,7 +40,7 @@ struct TimeIsUp;
 
 /// Counts the situations and steps of a scope.
 #[derive(Default)]
-pub(crate) struct Tally {
+pub struct Tally {
     situations: Cell<usize>,
     steps: Cell<usize>,
     depth: Cell<usize>,
@@ -48,7 +48,7 @@ pub(crate) struct Tally {
 
 impl Tally {
     /// Runs a scope. A panic of the replica is a violation.
-    pub(crate) fn run(scope: fn(&Tally) -> Result<(), Broken>) -> Found {
+    pub fn run(scope: fn(&Tally) -> Result<(), Broken>) -> Found {
         let tally = Tally::default();
         let broken = catch_unwind(AssertUnwindSafe(|| scope(&tally).err())).unwrap_or_else(|payload| {
             let step = format!("step {} of the scope is taken", tally.steps.get());
@@ -57,12 +57,12 @@ impl Tally {
         Found { unique: tally.situations.get(), generated: tally.steps.get(), depth: tally.depth.get(), broken }
     }
 
-    pub(crate) fn situation(&self) {
+    pub fn situation(&self) {
         self.situations.set(self.situations.get() + 1);
     }
 
     /// Counts a step that is the last of `depth` steps.
-    pub(crate) fn step(&self, depth: usize) {
+    pub fn step(&self, depth: usize) {
         self.steps.set(self.steps.get() + 1);
         self.depth.set(self.depth.get().max(depth));
         if self.steps.get().is_multiple_of(STEPS_UNTIMED) && time_is_up() {
@@ -73,28 +73,28 @@ impl Tally {
 
 /// A replica with the inputs that it has taken.
 #[derive(Clone)]
-pub(super) struct Probe<'a> {
+pub struct Probe<'a> {
     tally: &'a Tally,
-    pub(super) replica: &'a Replica<Audit>,
+    pub replica: &'a Replica<Audit>,
     node: usize,
     /// A description of the replica's initial state.
     situation: &'a str,
     inputs: Vec<Input<Msg, Timer>>,
     /// The measurements that the replica receives in its next steps.
-    pub(super) measured: RuntimeMeasurements,
+    pub measured: RuntimeMeasurements,
     /// Overrides the option `shortcuts` in its next steps.
-    pub(super) shortcuts: bool,
-    pub(super) will_flush: bool,
+    pub shortcuts: bool,
+    pub will_flush: bool,
     /// The timers that its last step has set, in order.
-    pub(super) timers: Vec<Timer>,
+    pub timers: Vec<Timer>,
     /// The first undecided slot in the last value that it has saved.
-    pub(super) saved: Option<Slot>,
-    pub(super) state: State<Audit>,
+    pub saved: Option<Slot>,
+    pub state: State<Audit>,
 }
 
 impl<'a> Probe<'a> {
     /// Starts `node` from a snapshot.
-    pub(super) fn start(
+    pub fn start(
         tally: &'a Tally,
         replica: &'a Replica<Audit>,
         node: usize,
@@ -120,7 +120,7 @@ impl<'a> Probe<'a> {
         }
     }
 
-    pub(super) fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
+    pub fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
         self.tally.step(self.inputs.len() + 1);
         let mut replica = Cow::Borrowed(self.replica);
         if (self.shortcuts, self.measured) != (replica.options.shortcuts, replica.measurements()) {
@@ -143,45 +143,45 @@ impl<'a> Probe<'a> {
         sends.into_iter().map(|(dst, message)| (dst.into(), message)).collect()
     }
 
-    pub(super) fn fire(&mut self, timer: Timer) -> Sends {
+    pub fn fire(&mut self, timer: Timer) -> Sends {
         self.take(Input::Timeout(timer))
     }
 
     /// Fires the flush timer, if it is set.
-    pub(super) fn flush(&mut self) -> Sends {
+    pub fn flush(&mut self) -> Sends {
         if std::mem::take(&mut self.will_flush) { self.fire(Timer::Flush) } else { Vec::new() }
     }
 
-    pub(super) fn deliver(&mut self, src: usize, msg: Msg) -> Sends {
+    pub fn deliver(&mut self, src: usize, msg: Msg) -> Sends {
         fields::note("Message", || &msg);
         self.take(Input::Deliver { src: src.into(), msg })
     }
 
     /// Gives the replica an operation to propose, and lets it flush.
-    pub(super) fn forward(&mut self, operation: &Operation<Tagged>) -> Sends {
+    pub fn forward(&mut self, operation: &Operation<Tagged>) -> Sends {
         let mut sends = self.deliver(1, Message::Forward { operations: [operation.clone()].into(), relayed: true });
         sends.extend(self.flush());
         sends
     }
 
     /// Each of `nodes` promises the replica's ballot, and reports no vote.
-    pub(super) fn promise(&mut self, nodes: &Nodes) {
+    pub fn promise(&mut self, nodes: &Nodes) {
         let promise = Message::Promise { ballot: self.ballot(), first: self.state.durable.decided, votes: Vec::new() };
         for node in nodes {
             self.deliver(*node, promise.clone());
         }
     }
 
-    pub(super) fn ballot(&self) -> Ballot {
+    pub fn ballot(&self) -> Ballot {
         self.state.durable.promised
     }
 
-    pub(super) fn leads(&self) -> bool {
+    pub fn leads(&self) -> bool {
         matches!(self.state.role, Role::Leading(_))
     }
 
     /// Fails unless `actual` equals `expected`. `what` names the value in the error.
-    pub(super) fn expect<T: PartialEq + Debug>(&self, what: &str, actual: T, expected: T) -> Result<(), Broken> {
+    pub fn expect<T: PartialEq + Debug>(&self, what: &str, actual: T, expected: T) -> Result<(), Broken> {
         if actual == expected {
             return Ok(());
         }
@@ -192,7 +192,7 @@ impl<'a> Probe<'a> {
     }
 }
 
-pub(super) fn describe(node: usize, input: &Input<Msg, Timer>) -> String {
+pub fn describe(node: usize, input: &Input<Msg, Timer>) -> String {
     match input {
         Input::Start => format!("node {node} restarts"),
         Input::Timeout(timer) => format!("the {} timer of node {node} runs out", display::timer(timer)),
@@ -203,56 +203,56 @@ pub(super) fn describe(node: usize, input: &Input<Msg, Timer>) -> String {
 }
 
 /// The state of `node` after a start from a snapshot.
-pub(super) fn started(replica: &Replica<Audit>, node: usize, snapshot: Executor<Audit>) -> State<Audit> {
+pub fn started(replica: &Replica<Audit>, node: usize, snapshot: Executor<Audit>) -> State<Audit> {
     let stored = Some(Arc::new(Durable { decided: snapshot.applied, snapshot, ..Durable::default() }));
     step(replica, node.into(), None, &stored, &Input::Start).state.expect("a replica that started has a state")
 }
 
 /// The receivers of the messages of one kind.
-pub(super) fn receivers(sends: &Sends, is_kind: impl Fn(&Msg) -> bool) -> Nodes {
+pub fn receivers(sends: &Sends, is_kind: impl Fn(&Msg) -> bool) -> Nodes {
     sends.iter().filter(|(_, message)| is_kind(message)).map(|(dst, _)| *dst).collect()
 }
 
 /// Whether one of the messages proposes `operation`.
-pub(super) fn proposes(sends: &Sends, operation: &Operation<Tagged>) -> bool {
+pub fn proposes(sends: &Sends, operation: &Operation<Tagged>) -> bool {
     let has =
         |message: &Msg| matches!(message, Message::Accept { entry, .. } if entry.operations().contains(operation));
     !receivers(sends, has).is_empty()
 }
 
 /// Every subset of `nodes`.
-pub(super) fn subsets(nodes: &[usize]) -> impl Iterator<Item = Nodes> {
+pub fn subsets(nodes: &[usize]) -> impl Iterator<Item = Nodes> {
     let subset =
         move |bits: u32| (0..).zip(nodes).filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, node)| *node).collect();
     (0..1 << nodes.len()).map(subset)
 }
 
 /// The configuration with these voters and learners.
-pub(super) fn configuration(voters: &[usize], learners: &[usize]) -> Configuration {
+pub fn configuration(voters: &[usize], learners: &[usize]) -> Configuration {
     let voters = voters.iter().map(|node| (Id::from(*node), MemberRole::Voter));
     let members = voters.chain(learners.iter().map(|node| (Id::from(*node), MemberRole::Learner))).collect();
     Configuration { members, sessions_max: 4, replies_max: 4, ..Configuration::of_voters(0) }
 }
 
 /// Returns the operation that changes the membership to that of `configuration`.
-pub(crate) fn change_members(based_on: Slot, configuration: &Configuration) -> Act<Tagged> {
+pub fn change_members(based_on: Slot, configuration: &Configuration) -> Act<Tagged> {
     Act::ChangeMembers { based_on, members: configuration.members.iter().map(|(node, role)| (*node, *role)).collect() }
 }
 
 /// Returns the operations that open `count` sessions, for nodes outside the cluster.
-pub(super) fn session_openings(count: usize) -> impl Iterator<Item = Operation<Tagged>> {
+pub fn session_openings(count: usize) -> impl Iterator<Item = Operation<Tagged>> {
     (100..).take(count).map(|node: usize| Operation::Open { node: node.into(), incarnation: 1 })
 }
 
 /// The operation for `act` in the first session of slot 0. Its number follows from `slot`.
-pub(super) fn operation(slot: Slot, act: Act<Tagged>) -> Operation<Tagged> {
+pub fn operation(slot: Slot, act: Act<Tagged>) -> Operation<Tagged> {
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: slot + 1 };
     Operation::InSession { id, by_node: true, acknowledged_below: slot + 1, act }
 }
 
 /// The applied state after `slots` slots. Slot 0 opens two sessions and raises the level with
 /// `settings`. Slot 1 has `act`, if there is one. The others are no-ops.
-pub(crate) fn applied(settings: &Settings, act: Option<Act<Tagged>>, slots: Slot) -> Executor<Audit> {
+pub fn applied(settings: &Settings, act: Option<Act<Tagged>>, slots: Slot) -> Executor<Audit> {
     let raise = operation(0, Act::RaiseLevel(settings.clone().into()));
     let second = act.map(|act| Entry::Batch([operation(1, act)].into()));
     let entries = [Entry::Batch(session_openings(2).chain([raise]).collect())].into_iter().chain(second);

@@ -1,13 +1,11 @@
 //! Lists the standalone scopes: those that check one property and don't run on the engine.
-//! Stateright's checker searches each of them, unless the scope is a list of fixed cases or of
-//! seeded runs.
+//! Stateright's checker searches each of them, unless the scope is a list of seeded runs.
 
 #[doc(inline)]
 pub use paxos_rules_core::scopes::standalone::{Found, Method, StandaloneScope, scope};
 
 use super::{
-    anywhere, comparisons, full_disks, full_node_behind, identity_cases, machine, membership, plan_cases, plan_laws,
-    replica_cases, widths,
+    anywhere, comparisons, full_disks, full_node_behind, identity_laws, machine, plan_laws, settings_operations, widths,
 };
 
 /// The scopes that take one step from every state that the proved invariant allows.
@@ -29,13 +27,13 @@ pub fn all() -> Vec<StandaloneScope> {
         &super::combinations::SCOPES,
         &[machine::SCOPE, comparisons::SCOPE],
         &INDUCTIVE,
-        &membership::SCOPES,
+        &[settings_operations::SCOPE],
         &full_disks::SCOPES,
         &full_node_behind::SCOPES,
-        &[replica_cases::SCOPE, identity_cases::SCOPE, identity_cases::laws::SCOPE, widths::SCOPE],
+        &[identity_laws::SCOPE, widths::SCOPE],
         crate::storage::SCOPES,
         &crate::storage::OPERATOR,
-        &[plan_cases::SCOPE, plan_laws::SCOPE],
+        &[plan_laws::SCOPE],
         crate::store::standalone::SCOPES,
         crate::store::standalone::LEASE_QUORUM,
         &crate::store::LOST_MAJORITY,

@@ -11,7 +11,7 @@ pub fn scope_names() -> Vec<&'static str> {
         .chain(standalone::LEASE_QUORUM)
         .chain(crate::storage::SCOPES)
         .chain(&crate::storage::OPERATOR)
-        .chain([&crate::scopes::plan_cases::SCOPE, &crate::scopes::plan_laws::SCOPE])
+        .chain([&crate::scopes::plan_laws::SCOPE])
         .chain(&LOST_MAJORITY)
         .map(|scope| scope.name);
     let messages = messages::scopes().into_iter().map(|scope| scope.name);

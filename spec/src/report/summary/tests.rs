@@ -86,15 +86,15 @@ fn only_scopes_that_exercise_a_guarantee_count_for_it() {
 }
 
 #[test]
-fn induction_seeded_runs_and_cases_are_counted_apart() {
+fn induction_and_seeded_runs_are_counted_apart() {
     let properties = [("store-as-specified", Verdict::Holds), ("refines-spec", Verdict::Holds)];
     let of = |name| ScopeReport { bounds: Scopes.bounds(name), generated_states: 50, ..scope(name, 7, &properties) };
-    let others = ["store-seeded", "store-seeded-wide", "store-cases", "one-step-from-anywhere"].map(of);
+    let others = ["store-seeded", "store-seeded-wide", "store-timers-seeded", "one-step-from-anywhere"].map(of);
     let all = [&others[..], &["store-leases", "store-users"].map(of)].concat();
     let text = summary(&run(all, 0), &Context { larger_left_out: 4, ..Context::default() });
     assert_eq!([counts(&text, "state machine"), counts(&text, "refinement")], [Some(["2", "14"]); 2]);
-    let opening = "Checked 6 of 10 scopes (small, bounded models): 2 exhaustively, 1 by induction, 2 by random runs, \
-                   1 by lists of cases. The random runs checked 100 steps, but not every state. \
+    let opening = "Checked 6 of 10 scopes (small, bounded models): 2 exhaustively, 1 by induction, 3 by random runs. \
+                   The random runs checked 150 steps, but not every state. \
                    Induction: every single step from every state that the invariant allows (50 steps).";
     assert!(text.replace('\n', " ").starts_with(opening), "{text}");
     assert_eq!(last(&text), "PASSED: no property is violated in 6 scopes (2 exhaustive, with 14 states; 1.00 s).");

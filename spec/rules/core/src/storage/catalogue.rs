@@ -1,6 +1,5 @@
 //! The scopes that check the journal, checkpoints and recovery.
 
-use super::cases;
 use super::disk::FreeSpace;
 use super::saves::Save::{Chunk, DecisionsAndSnapshot, LosingVote, PeerSnapshot, Promise, Snapshot, Votes};
 use super::search::Scope;
@@ -9,7 +8,7 @@ use super::world::StorageStep::{Commit, Kill, Measure, Offer, OldFormat};
 use crate::scopes::standalone::{Method, StandaloneScope};
 use paxos_storage::Event::{Checkpointed, DeadSector, Grown, Settled, Torn, Wrapped};
 
-pub(super) const PLAIN: Scope = Scope {
+pub const PLAIN: Scope = Scope {
     sectors: (6, 6),
     compacts: true,
     record: 0,
@@ -133,7 +132,6 @@ pub static SCOPES: &[StandaloneScope] = &[
         CONVERSION_DAMAGE, sectors 6 to 6, steps 1, crashes 1, faults 0, damages 1),
     scope!("storage-last-record", true, "The numbers of records run out.",
         NUMBERS, sectors 6 to 6, steps 3, crashes 1, faults 0, damages 0),
-    cases::SCOPE,
     scope!("storage-power-cuts-longer", false, "As storage-power-cuts, twice around the ring.",
         RING, sectors 6 to 6, steps 5, crashes 3, faults 0, damages 0),
     scope!("storage-failed-syncs-longer", false, "As storage-failed-syncs, with more steps and faults.",

@@ -13,32 +13,32 @@ use paxos_storage::{Disk, Event, Fault, Space, SpaceClass, Start};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
-pub(super) const SECTOR: usize = 32;
-pub(super) type Bytes = [u8; SECTOR];
+pub const SECTOR: usize = 32;
+pub type Bytes = [u8; SECTOR];
 
 #[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Sector {
+pub struct Sector {
     /// The contents in the page cache, which a read returns.
-    pub(super) cached: Bytes,
+    pub cached: Bytes,
     /// Earlier contents that the medium may still hold.
     others: SmallVec<Bytes, 1>,
     /// Whether the next sync writes this sector. A failed sync also clears this flag.
     is_dirty: bool,
     /// If the sector is damaged, its contents before the damage.
-    pub(super) undamaged: Option<Bytes>,
+    pub undamaged: Option<Bytes>,
 }
 
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Database {
-    pub(super) value: Option<Value>,
-    pub(super) start: Start,
+pub struct Database {
+    pub value: Option<Value>,
+    pub start: Start,
     /// Whether the store has an earlier format, in which unused sectors may be zeros.
-    pub(super) is_old: bool,
+    pub is_old: bool,
 }
 
 /// The free disk space, as the runtime measures it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum FreeSpace {
+pub enum FreeSpace {
     Ample,
     /// Space is ample, but none can be reserved for a large journal.
     NoReserve,
@@ -53,18 +53,18 @@ pub(super) enum FreeSpace {
 
 /// A data directory.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Files {
-    pub(super) journal: Vec<Sector>,
-    pub(super) database: Database,
+pub struct Files {
+    pub journal: Vec<Sector>,
+    pub database: Database,
     /// The result of a transaction whose sync failed. It may or may not be on the medium.
     unsettled: Option<Database>,
     /// The checkpoint in progress, if any.
     checkpoint: Option<Checkpoint>,
     /// Whether the next saved value has a higher feature level than the database has recorded.
-    pub(super) is_level_rising: bool,
-    pub(super) free_space: FreeSpace,
+    pub is_level_rising: bool,
+    pub free_space: FreeSpace,
     /// How many more actions may fail.
-    pub(super) faults: u8,
+    pub faults: u8,
 }
 
 /// A checkpoint that a background thread is writing.
@@ -78,7 +78,7 @@ struct Checkpoint {
 
 impl Files {
     /// A new store: its journal has only erased sectors.
-    pub(super) fn new(start: Start) -> Files {
+    pub fn new(start: Start) -> Files {
         let erased = erased_sectors(SECTORS, 0..start.sectors);
         let journal = erased.as_chunks().0.iter().map(|bytes| Sector { cached: *bytes, ..Sector::default() }).collect();
         let database = Database { value: None, start, is_old: false };
@@ -93,19 +93,19 @@ impl Files {
         }
     }
 
-    pub(super) fn has_checkpoint(&self) -> bool {
+    pub fn has_checkpoint(&self) -> bool {
         self.checkpoint.is_some()
     }
 
     /// Turns the erased sectors into zeros, in the page cache and on the medium.
-    pub(super) fn zero_unused_sectors(&mut self) {
+    pub fn zero_unused_sectors(&mut self) {
         for Sector { cached, others, .. } in &mut self.journal {
             others.iter_mut().chain([cached]).filter(|bytes| is_unused(*bytes)).for_each(|bytes| bytes.fill(0));
         }
     }
 
     /// Whether the page cache or the medium may have a sector of zeros that is not damaged.
-    pub(super) fn has_unwritten_sectors(&self) -> bool {
+    pub fn has_unwritten_sectors(&self) -> bool {
         let mut intact = self.journal.iter().filter(|sector| sector.undamaged.is_none());
         intact.any(|sector| sector.cached == [0; SECTOR] || sector.others.contains(&[0; SECTOR]))
     }
@@ -113,7 +113,7 @@ impl Files {
 
 /// A disk operation, or an event that happens to the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Action {
+pub enum Action {
     /// A write to the journal: the first sector, and the number of sectors.
     Write(usize, usize),
     Truncate(usize),
@@ -137,18 +137,18 @@ pub(super) enum Action {
 /// The nondeterministic choices that select one outcome of a step. Alternative 0 always means "no
 /// fault".
 #[derive(Clone, Debug, Default)]
-pub(super) struct Choices {
+pub struct Choices {
     /// Each choice, with the number of its alternatives.
     made: Vec<(usize, usize)>,
     at: usize,
 }
 
 impl Choices {
-    pub(super) fn of(choices: &[usize]) -> Choices {
+    pub fn of(choices: &[usize]) -> Choices {
         Choices { made: choices.iter().map(|choice| (*choice, 0)).collect(), at: 0 }
     }
 
-    pub(super) fn choose(&mut self, alternatives: usize) -> usize {
+    pub fn choose(&mut self, alternatives: usize) -> usize {
         if alternatives < 2 {
             return 0;
         }
@@ -160,7 +160,7 @@ impl Choices {
     }
 
     /// The choices for the step's next outcome, or `None` if this was the last.
-    pub(super) fn next(mut self) -> Option<Choices> {
+    pub fn next(mut self) -> Option<Choices> {
         while self.made.pop_if(|(choice, alternatives)| *choice + 1 == *alternatives).is_some() {}
         self.made.last_mut()?.0 += 1;
         Some(Choices { at: 0, ..self })
@@ -169,31 +169,31 @@ impl Choices {
 
 /// Assigns bytes to each delta. A record takes one sector, plus one for each log entry.
 #[derive(Default)]
-pub(super) struct Codec {
+pub struct Codec {
     records: FxHashMap<Delta<Kv>, Vec<u8>>,
     deltas: FxHashMap<Vec<u8>, Delta<Kv>>,
 }
 
 /// The disk during one step.
-pub(super) struct DiskRun<'a> {
-    pub(super) files: Files,
-    pub(super) choices: Choices,
+pub struct DiskRun<'a> {
+    pub files: Files,
+    pub choices: Choices,
     codec: &'a mut Codec,
-    pub(super) actions: Vec<Action>,
+    pub actions: Vec<Action>,
     /// A copy of the files at each point where a crash can occur, with the number of actions before
     /// that point.
-    pub(super) crash_points: Option<Vec<(usize, Files)>>,
+    pub crash_points: Option<Vec<(usize, Files)>>,
     /// The maximum number of log entries that fit into the database.
-    pub(super) log_max: usize,
+    pub log_max: usize,
 }
 
 impl<'a> DiskRun<'a> {
-    pub(super) fn new(files: Files, choices: Choices, codec: &'a mut Codec) -> DiskRun<'a> {
+    pub fn new(files: Files, choices: Choices, codec: &'a mut Codec) -> DiskRun<'a> {
         DiskRun { files, choices, codec, actions: Vec::new(), crash_points: None, log_max: usize::MAX }
     }
 
     /// Evicts the clean sectors from the page cache. With `all`, evicts the dirty ones too.
-    pub(super) fn drop_cache(&mut self, all: bool) {
+    pub fn drop_cache(&mut self, all: bool) {
         for (at, sector) in self.files.journal.iter_mut().enumerate().filter(|(_, sector)| all || !sector.is_dirty) {
             if let Some(other) = self.choices.choose(1 + sector.others.len()).checked_sub(1) {
                 sector.cached = sector.others[other];
@@ -207,7 +207,7 @@ impl<'a> DiskRun<'a> {
     }
 
     /// Decides whether an unfinished transaction has reached the medium.
-    pub(super) fn settle(&mut self) {
+    pub fn settle(&mut self) {
         let open = self.files.unsettled.take().or(self.files.checkpoint.take().map(|checkpoint| checkpoint.database));
         if let Some(database) = open.filter(|_| self.choices.choose(2) == 1) {
             self.files.database = database;

@@ -13,17 +13,15 @@
 //! | `words.rs` | descriptions of the steps, for counterexamples |
 //! | `search.rs` | the model that stateright searches |
 //! | `catalogue.rs` | the scopes |
-//! | `cases.rs` | the exact actions for some commits, and damage other than one sector |
 //! | `operator/` | the planner, under an operator who replaces whole stores |
 
-mod cases;
-mod catalogue;
-mod disk;
+pub mod catalogue;
+pub mod disk;
 mod operator;
-mod saves;
-mod search;
-mod words;
-mod world;
+pub mod saves;
+pub mod search;
+pub mod words;
+pub mod world;
 
 pub use catalogue::SCOPES;
 pub use operator::SCOPES as OPERATOR;

@@ -14,17 +14,17 @@ use paxos_consensus::replica::snapshot::Arriving;
 use paxos_consensus::replica::snapshot_items::SnapshotKey;
 use std::sync::{Arc, LazyLock};
 
-pub(super) type Value = Arc<Durable<Kv>>;
+pub type Value = Arc<Durable<Kv>>;
 
 const SLOTS: Slot = 32;
 
 /// The entry that is decided in `slot`. Each entry changes the state in a different way.
-pub(super) fn chosen(slot: Slot) -> Entry<Command> {
+pub fn chosen(slot: Slot) -> Entry<Command> {
     Entry::Batch([Operation::Open { node: (slot as usize).into(), incarnation: 1 }].into())
 }
 
 /// The state after the entries below `slot`.
-pub(super) fn applied(slot: Slot) -> &'static Executor<Kv> {
+pub fn applied(slot: Slot) -> &'static Executor<Kv> {
     static STATES: LazyLock<Vec<Executor<Kv>>> = LazyLock::new(|| {
         let next = |state: &Executor<Kv>| {
             let mut next = state.clone();
@@ -38,7 +38,7 @@ pub(super) fn applied(slot: Slot) -> &'static Executor<Kv> {
 
 /// What a replica has done since its last save.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Save {
+pub enum Save {
     Promise,
     /// The replica learns that the slots of its votes are decided, and votes in this many more
     /// slots.
@@ -56,7 +56,7 @@ pub(super) enum Save {
 }
 
 impl Save {
-    pub(super) fn after(self, before: &Durable<Kv>) -> Value {
+    pub fn after(self, before: &Durable<Kv>) -> Value {
         let mut value = before.clone();
         let of_peer = value.arriving.as_ref().map_or(value.decided + 2, |arriving| arriving.executor.applied);
         if matches!(self, Save::Votes(_) | Save::DecisionsAndSnapshot) {
@@ -103,7 +103,7 @@ fn take_snapshot(value: &mut Durable<Kv>, tail: u64) {
 }
 
 /// Whether a replica that starts from `found` has the promises, votes and applied state of `saved`.
-pub(super) fn is_equivalent(found: &Durable<Kv>, saved: &Durable<Kv>) -> bool {
+pub fn is_equivalent(found: &Durable<Kv>, saved: &Durable<Kv>) -> bool {
     let Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving } = found;
     (promised, promised_at, decided, incarnation)
         == (&saved.promised, &saved.promised_at, &saved.decided, &saved.incarnation)
@@ -124,7 +124,7 @@ fn fields(value: &Durable<Kv>) -> Fields {
 }
 
 /// Describes how `found` differs from `saved`: `promised: 1.0 instead of 2.0`.
-pub(super) fn difference(found: &Durable<Kv>, saved: &Durable<Kv>) -> String {
+pub fn difference(found: &Durable<Kv>, saved: &Durable<Kv>) -> String {
     let differing = changes(&fields(found), &fields(saved));
     if differing.is_empty() {
         return display::contrast([found, saved], |_| "a value".into()).join(" instead of ");

@@ -16,7 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// An event that some run of a scope must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Witness {
+pub enum Witness {
     Noted(Event),
     Refused,
     /// A process starts after a crash within a checkpoint.
@@ -28,27 +28,27 @@ pub(super) enum Witness {
 
 /// The bounds of a search.
 #[derive(Clone, Copy)]
-pub(super) struct Scope {
+pub struct Scope {
     /// The initial and the maximum size of the ring, in sectors.
-    pub(super) sectors: (usize, usize),
-    pub(super) compacts: bool,
+    pub sectors: (usize, usize),
+    pub compacts: bool,
     /// The number of the first record.
-    pub(super) record: u32,
+    pub record: u32,
     /// The steps that run first, without faults.
-    pub(super) script: &'static [StorageStep],
+    pub script: &'static [StorageStep],
     /// Any `depth` of these steps follow the script. Checkpoints may end at any time.
-    pub(super) steps: &'static [StorageStep],
-    pub(super) depth: u8,
-    pub(super) crashes: u8,
-    pub(super) faults: u8,
-    pub(super) damages: u8,
-    pub(super) witnesses: &'static [Witness],
+    pub steps: &'static [StorageStep],
+    pub depth: u8,
+    pub crashes: u8,
+    pub faults: u8,
+    pub damages: u8,
+    pub witnesses: &'static [Witness],
 }
 
 #[derive(Clone, Debug, Hash)]
-pub(super) struct State {
-    pub(super) node: StorageNode,
-    pub(super) files: Files,
+pub struct State {
+    pub node: StorageNode,
+    pub files: Files,
     steps: u8,
     crashes: u8,
     damages: u8,
@@ -72,7 +72,7 @@ struct StorageSearch {
 }
 
 impl Scope {
-    pub(super) fn limits(&self) -> Limits {
+    pub fn limits(&self) -> Limits {
         let ring = self.sectors.0 * SECTOR;
         let ring_max = self.sectors.1 * SECTOR;
         let entry = entry_bytes::<Kv>(&chosen(0));
@@ -90,7 +90,7 @@ impl Scope {
     }
 
     /// The state after the script.
-    pub(super) fn begin(&self, codec: &mut Codec) -> Result<State, String> {
+    pub fn begin(&self, codec: &mut Codec) -> Result<State, String> {
         // Start just below 2^32, so that base numbers cross that limit.
         let mut files = Files::new(Start::after(u64::from(u32::MAX) - 1, self.sectors.0));
         let mut node = StorageNode::new(self.limits(), self.compacts);
@@ -131,7 +131,7 @@ impl Scope {
             .collect()
     }
 
-    pub(super) fn search(&self) -> Found {
+    pub fn search(&self) -> Found {
         let mut codec = Codec::default();
         let script = self.script.iter().map(|step| words::step(*step, &[]));
         let start =
@@ -221,7 +221,7 @@ impl Witness {
 }
 
 /// Like [`StorageNode::take`], but reports a panic as a violation.
-pub(super) fn take(node: &mut StorageNode, step: StorageStep, run: &mut DiskRun<'_>) -> Result<bool, String> {
+pub fn take(node: &mut StorageNode, step: StorageStep, run: &mut DiskRun<'_>) -> Result<bool, String> {
     catch_unwind(AssertUnwindSafe(|| node.take(step, run)))
         .unwrap_or_else(|payload| Err(format!("a panic: {}", panic_text(&*payload))))
 }

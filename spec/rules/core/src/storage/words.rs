@@ -6,7 +6,7 @@ use super::world::StorageStep;
 use crate::display::{listed, lower};
 
 /// Describes a step, and the disk's actions during it.
-pub(super) fn step(step: StorageStep, actions: &[Action]) -> String {
+pub fn step(step: StorageStep, actions: &[Action]) -> String {
     let what = match step {
         StorageStep::Commit(Save::Votes(0)) => "the replica commits its decisions".into(),
         StorageStep::Commit(Save::Votes(1)) => "the replica commits its decisions and a vote".into(),

@@ -14,14 +14,14 @@ use paxos_consensus::replica::configuration::{Configuration, Configurations};
 use paxos_storage::sector::SectorCodec;
 use paxos_storage::{Fault, Limits, Storage, migration};
 
-pub(super) const STORE: u128 = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
-pub(super) const SECTORS: SectorCodec = SectorCodec { store: STORE, bytes: SECTOR };
+pub const STORE: u128 = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
+pub const SECTORS: SectorCodec = SectorCodec { store: STORE, bytes: SECTOR };
 
 /// An error explains a violation.
-pub(super) type Check = Result<(), String>;
+pub type Check = Result<(), String>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StorageStep {
+pub enum StorageStep {
     Commit(Save),
     /// The replica offers the state after the slots of its votes.
     Offer,
@@ -44,11 +44,11 @@ pub(super) enum StorageStep {
 
 /// A process, and the values that recovery is allowed to return.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct StorageNode {
+pub struct StorageNode {
     limits: Limits,
     compacts: bool,
     /// The running process's storage, and its replica's durable state.
-    pub(super) process: Option<(Storage<Kv>, Value)>,
+    pub process: Option<(Storage<Kv>, Value)>,
     /// The last commit that completed, followed by those that were in flight since.
     allowed: Vec<Value>,
     /// How many more commits may be refused for an earlier lack of space.
@@ -57,7 +57,7 @@ pub(super) struct StorageNode {
 }
 
 impl StorageNode {
-    pub(super) fn new(limits: Limits, compacts: bool) -> StorageNode {
+    pub fn new(limits: Limits, compacts: bool) -> StorageNode {
         StorageNode {
             limits,
             compacts,
@@ -69,7 +69,7 @@ impl StorageNode {
     }
 
     /// This node after it is killed during `step`.
-    pub(super) fn killed_in(&self, step: StorageStep) -> StorageNode {
+    pub fn killed_in(&self, step: StorageStep) -> StorageNode {
         let mut allowed = self.allowed.clone();
         if let (StorageStep::Commit(save), Some((_, value))) = (step, &self.process) {
             allowed.push(save.after(value));
@@ -78,7 +78,7 @@ impl StorageNode {
     }
 
     /// Takes a step, and returns whether recovery has refused the store in it.
-    pub(super) fn take(&mut self, step: StorageStep, disk: &mut DiskRun<'_>) -> Result<bool, String> {
+    pub fn take(&mut self, step: StorageStep, disk: &mut DiskRun<'_>) -> Result<bool, String> {
         let before = disk.files.faults;
         let mut result = Ok(());
         match (step, &mut self.process) {

@@ -3,22 +3,22 @@
 
 use super::generator::kinds;
 use super::requests::{
-    call, call_by, change, delete, first_token, get, if_exists, keys, legacy_write, nest, put, put_leased, set_user,
-    txn, write,
+    alarm, call, call_by, change, delete, first_token, get, if_exists, keys, legacy_write, nest, put, put_leased,
+    set_user, txn, write,
 };
 use super::search::{Distances, Search, USERS};
 use super::{
-    Questions, ages, bulk, capacity, cases, catching_up, laws, listings, locks, migration, operators, outlier_member,
-    owners, quotas, random, roles, run_cases, seeded_runs, similar_elements, streams, timers, waiting,
+    Questions, ages, laws, locks, migration, owners, random, roles, seeded_runs, similar_elements, streams, timers,
+    waiting,
 };
-use crate::scopes::standalone::Method::{self, Cases, Seeded, SingleSteps};
+use crate::scopes::standalone::Method::{self, Seeded, SingleSteps};
 use crate::scopes::standalone::{Found, StandaloneScope};
 use paxos_consensus::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_store::limits::TTL_MAX;
 use paxos_store::{
-    Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, Maintenance, NEWEST_LEVEL,
-    Operation, Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget, Target,
-    TokenChange, Txn, UserChange, Versions, WithLease, Write,
+    Account, AlarmKind, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, Maintenance,
+    NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget,
+    Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 
 pub(super) const fn scope(
@@ -110,10 +110,10 @@ pub(crate) static SCOPES: &[StandaloneScope] = &[
         roles::grants,
     ),
     scope(
-        Cases,
-        "store-role-cases",
-        "Roles go with tokens, come back in a restore, and have limits. Initial members restore a snapshot once.",
-        "no replicas; fixed cases on both sides of each limit; 2 initial members with 4 parts each, in every order",
+        SingleSteps,
+        "store-roles-restored",
+        "Roles go with tokens, and come back in a restore, as in a naive store.",
+        "no replicas; a new store, and one amid a restore; generated changes of roles and parts of a restore",
         roles::beside_tokens,
     ),
     scope(
@@ -208,20 +208,6 @@ pub(crate) static SCOPES: &[StandaloneScope] = &[
         || random::wide_runs(0..16),
     ),
     scope(
-        Cases,
-        "store-bulk",
-        "No element of a long list is left out: of compares, permissions, revisions, watches or leases.",
-        "no replicas; fixed cases with lists at their limits, and 12,000 revisions, watches and leases",
-        || run_cases(&bulk::CASES),
-    ),
-    scope(
-        Cases,
-        "store-catching-up",
-        "Watches that catch up get the events of a plain scan, without each reading the history.",
-        "no replicas; fixed cases with up to 30,000 records, in states before and after a compaction",
-        || run_cases(&catching_up::CASES),
-    ),
-    scope(
         Seeded,
         "store-seeded",
         "Long runs that mix all commands act as in a naive store.",
@@ -236,13 +222,6 @@ pub(crate) static SCOPES: &[StandaloneScope] = &[
         laws::of_commands,
     ),
     scope(
-        Cases,
-        "store-repeat-laws",
-        "A command that may reach the log twice does no harm the second time, whatever comes in between.",
-        "no replicas; fixed cases: 4 stores; generated commands up to distance 2, twice, around another up to distance 1",
-        laws::of_repeats,
-    ),
-    scope(
         Seeded,
         "store-state-laws",
         "What a node concludes about a store or a read, such as what a trim would free, is true.",
@@ -250,39 +229,11 @@ pub(crate) static SCOPES: &[StandaloneScope] = &[
         laws::of_states,
     ),
     scope(
-        Cases,
-        "store-cases",
-        "Requests at and beyond each limit, long and extreme values, and odd keys act as in a naive store.",
-        "no replicas; fixed cases, on both sides of each limit",
-        || run_cases(&[&cases::CASES[..], &super::generated::CASES].concat()),
-    ),
-    scope(
-        Cases,
-        "store-capacity",
-        "The store takes as many keys, leases, users and bytes as its limits say, and no more.",
-        "no replicas; fixed cases with up to 125,000 keys and 100,000 leases",
-        || run_cases(&capacity::CASES),
-    ),
-    scope(
-        Cases,
-        "store-quotas",
-        "Large requests and replies, the memory quota and the history's age hold as feature level 3 says.",
-        "no replicas; fixed cases on both sides of each limit; up to 3 writes or pauses before a trim",
-        || run_cases(&quotas::CASES),
-    ),
-    scope(
-        Cases,
-        "store-listings",
-        "An answer that is read page by page has each record once, and ends.",
-        "no replicas; fixed cases with 5 keys, and with 1,027 events",
-        || run_cases(&listings::CASES),
-    ),
-    scope(
-        Cases,
+        SingleSteps,
         "store-operators",
-        "Labels of members, alarms and auto-compaction do what operators of etcd expect.",
-        "no replicas; fixed cases on both sides of each limit",
-        operators::explore,
+        "Labels of members, alarms and declared limits act as in a naive store.",
+        "no replicas; 2 members, 2 kinds of alarms; up to 2 alarms, and generated commands",
+        operators,
     ),
     scope(
         SingleSteps,
@@ -327,36 +278,6 @@ pub(crate) static SCOPES: &[StandaloneScope] = &[
             "Two users attach keys to the lease of a third, delete them, and revoke it.",
             "no replicas; 3 users, 4 keys, 1 lease; up to 6 commands",
             owners::stays_with_owner,
-        ),
-    ),
-    checking(
-        "minority-limits-nobody",
-        scope(
-            Cases,
-            "store-small-members",
-            "Voters and a learner have any memory quotas, or have declared none.",
-            "no replicas; fixed cases of 1 to 5 voters and a learner, each with any of 5 quotas; a new and an upgraded store",
-            || run_cases(&outlier_member::QUOTAS),
-        ),
-    ),
-    checking(
-        "login-lasts-its-ttl",
-        scope(
-            Cases,
-            "store-login-ages",
-            "A node checks a token while the wall clocks are right, or wrong in either direction.",
-            "no replicas; fixed cases of 1 login at any of 24 times; 3 paces of barriers, 5 offsets; with and without a restart",
-            || run_cases(&outlier_member::CLOCKS),
-        ),
-    ),
-    checking(
-        "rewrites-use-up-no-leases",
-        scope(
-            Cases,
-            "store-rewrites",
-            "A key is written again and again, each time with a new lease.",
-            "no replicas; fixed cases with 1,100 writes, and with 100,000 leases",
-            || run_cases(&owners::REWRITES),
         ),
     ),
     checking(
@@ -663,4 +584,10 @@ fn restore() -> Found {
     let starts = vec![vec![], [base(), vec![begin]].concat(), lease_ended, two_leases];
     let wide = Search::of(&["Restore"], &[], Distances { single: 2, pair: 1 });
     Search { starts, steps, depth: 3, reach: 1, last, ..wide }.run()
+}
+
+fn operators() -> Found {
+    let steps = [1, 2].map(|member| [AlarmKind::NoSpace, AlarmKind::Corrupt].map(|it| call(alarm(member, it, true))));
+    let wide = Search::of(&["Alarm", "Label", "Declare", "LimitRequests"], &[], Distances { single: 2, pair: 2 });
+    Search { starts: vec![vec![]], steps: steps.concat(), depth: 2, reach: 4, ..wide }.run()
 }

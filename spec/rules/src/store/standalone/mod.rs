@@ -1,21 +1,12 @@
-//! The scopes and cases that check the store by itself, without replicas.
+//! The scopes that check the store by itself, without replicas.
 
 mod ages;
 mod barriers;
-mod bulk;
-mod capacity;
-mod cases;
 mod catalogue;
-mod catching_up;
-mod generated;
-mod laws;
+pub mod laws;
 mod lease_quorum;
-mod listings;
 mod local_backups;
-mod operators;
-mod outlier_member;
-mod owners;
-mod quotas;
+pub mod owners;
 mod similar_elements;
 mod timers;
 mod waiting;

@@ -1,17 +1,13 @@
-//! Checks leases that several users share, and the leases that writes create for their own keys.
+//! Checks leases that several users share.
 
-use super::capacity::answers;
-use super::requests::{
-    call, call_by, change, delete, first_token, if_exists, nest, put, put_leased, set_user, txn, write,
-};
+use super::requests::{call, call_by, change, delete, first_token, if_exists, nest, put_leased, set_user, write};
 use super::search::{Distances, Search};
-use super::{Case, Check, Commands, Found, Questions, Step, raised, snapshot};
+use super::{Commands, Found, Questions, Step, raised};
 use paxos_consensus::machine::StateMachine;
-use paxos_rules_core::{ensure, same};
-use paxos_store::limits::LEASES_MAX;
+use paxos_rules_core::ensure;
 use paxos_store::{
-    Caller, Command, Error, Item, ItemKey, Lease, LeaseAge, LeaseId, Maintenance, Mvcc, Record, Reply, Request,
-    Restore, TableItem, TokenChange, Txn, UserChange, WithLease, Write,
+    Caller, Command, LeaseAge, LeaseId, Maintenance, Mvcc, Record, Reply, Request, Restore, TokenChange, Txn,
+    UserChange, WithLease, Write,
 };
 
 /// A lease ID that would be 1 if it were truncated to 32 bits.
@@ -25,7 +21,7 @@ fn users() -> Vec<Command> {
     vec![first_token("one", true), alice, bob, user("carol", &["write:"])]
 }
 
-fn written(key: &str, lease: WithLease) -> Request {
+pub fn written(key: &str, lease: WithLease) -> Request {
     Request::Write(Write { lease, ..write(key, "x") })
 }
 
@@ -33,7 +29,7 @@ fn attach(key: &str) -> Request {
     written(key, WithLease::Existing(LEASE))
 }
 
-fn restore(key: &str, lease: LeaseId) -> Request {
+pub fn restore(key: &str, lease: LeaseId) -> Request {
     let first = Record { create_revision: 1, mod_revision: 1, version: 1, ver: 9, ..Record::default() };
     Request::Restore(Restore::Records(vec![Record { key: key.into(), lease, ..first }]))
 }
@@ -58,7 +54,7 @@ fn uses() -> Vec<Command> {
     ]
 }
 
-fn is_done(store: &mut Mvcc, command: &Command) -> bool {
+pub fn is_done(store: &mut Mvcc, command: &Command) -> bool {
     matches!(store.apply(command), Reply::Returned(returned) if returned.result.is_ok())
 }
 
@@ -127,69 +123,4 @@ pub(super) fn as_specified(level: u32) -> Found {
     let wide = Search::of(&["Grant", "Renew", "Revoke", "Write", "Txn", "Restore"], &["bob", "alice"], distances);
     let last = [LEASE, chosen].map(|id| call_by("bob", Request::Revoke(id))).into();
     Search { level: Some(level), starts, steps, depth: 3, reach: 1, last, questions, ..wide }.run()
-}
-
-/// The number of leases without keys that the store keeps, of those that writes have created.
-const KEPT: usize = 1024;
-
-pub(super) const REWRITES: [Case; 3] = [
-    ("one key is rewritten, deleted or taken off its lease 1,100 times", || {
-        [None, Some(txn([delete("k", "")])), Some(txn([put("k", "")]))].into_iter().try_for_each(rewrites)
-    }),
-    ("a lease of a write is renewed, or gets a key, before 1,100 rewrites", leases_in_use),
-    ("a key is rewritten while all leases but two are taken", last_leases),
-];
-
-/// Writes `key` with a new lease, and returns the lease's ID.
-fn rewrite(store: &mut Mvcc, key: &str) -> LeaseId {
-    store.apply(&call(written(key, WithLease::New(86_400))));
-    store.get(&key.into()).lease
-}
-
-fn rewrites(between: Option<Command>) -> Check {
-    let mut store = raised();
-    let mut ids = Vec::new();
-    for count in 0..1100 {
-        ids.push(rewrite(&mut store, "k"));
-        between.iter().for_each(|command| drop(store.apply(command)));
-        if count == 500 {
-            store = snapshot::reloaded(&store);
-        }
-    }
-    let newest = &ids[ids.len() - KEPT - usize::from(between.is_none())..];
-    same!(Vec::from_iter(store.leases().map(|(id, _)| id)), newest, "the leases");
-    let owned = store.items(None).filter(|(place, _)| matches!(place, ItemKey::Ownership(_)));
-    same!(owned.count(), newest.len(), "the number of leases of which the store keeps something");
-    Ok(())
-}
-
-fn leases_in_use() -> Check {
-    let mut store = raised();
-    store.apply(&call(Request::Restore(Restore::Begin { revision: 1, clock: 0 })));
-    store.apply(&super::requests::end_of_restore());
-    store.apply(&call(Request::Grant { id: 1, ttl: 5 }));
-    store.apply(&txn([put_leased("k", "", 1)]));
-    let [renewed, attached, restored, unused] = [(); 4].map(|()| rewrite(&mut store, "k"));
-    let shared = rewrite(&mut store, "k");
-    store.apply(&txn([put_leased("shared", "", shared), put_leased("attached", "", attached)]));
-    store.apply(&call(Request::Renew(vec![renewed])));
-    store.apply(&call(restore("r", restored)));
-    (0..1100).for_each(|_| _ = rewrite(&mut store, "k"));
-    let exist = [1, renewed, attached, restored, shared, unused].map(|id| store.lease(id).is_some());
-    same!(exist, [true, true, true, true, true, false], "whether five leases in use and an unused one exist");
-    Ok(())
-}
-
-fn last_leases() -> Check {
-    let mut store = Mvcc::default();
-    store.raise_level(4);
-    for id in 2..LEASES_MAX as i64 {
-        store.put(ItemKey::Lease(id), Item::Table(TableItem::Lease(Lease { ttl: 5, serial: 0 })));
-    }
-    let ids = [(); 3].map(|()| rewrite(&mut store, "k"));
-    ensure!(ids[1] != ids[2], "a write is refused although an abandoned lease could be dropped for it");
-    same!(ids.map(|id| store.lease(id).is_some()), [false, true, true], "whether the leases of three writes exist");
-    let grant = call(Request::Grant { id: 0, ttl: 5 });
-    ensure!(is_done(&mut store, &grant), "the rewrites of one key keep another client from the last lease");
-    answers(&store, &grant, Some(Error::TooManyLeases), "one more")
 }

@@ -7,13 +7,10 @@ mod reference;
 
 use super::generator::Choices;
 use super::requests::call;
-use super::{Check, Commands, Found, Step, raised};
+use super::{Commands, Found, Step};
 use crate::scopes::probe::{Broken, Tally};
-use paxos_consensus::machine::StateMachine;
-use paxos_consensus::replica::executor::Executor;
-use paxos_rules_core::{ensure, same};
 use paxos_store::migration::FEATURE_LEVEL_2;
-use paxos_store::{Command, Contact, LeaseAge, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request};
+use paxos_store::{Command, LeaseAge, LeaseTimerInput, Maintenance, Mvcc, NEWEST_LEVEL, Request};
 use reference::{LogPrefix, TimersWithReference};
 
 const RUNS: u64 = 2000;
@@ -64,67 +61,6 @@ impl Step for Ticks {
             Ticks::Pass { count, ms, has_quorum: false } => format!("{count} ticks of {ms} ms pass without a leader"),
         }
     }
-}
-
-/// Checks how much of the time between two confirmations of a quorum counts towards a lease's age.
-pub(super) fn silences() -> Check {
-    let fast = [(0, 499, 499), (0, 2000, 500), (0, 2001, 0)];
-    let slow = [(3000, 3499, 3499), (3000, 5000, 3500), (3000, 5001, 0)];
-    for (allowance_ms, silence_ms, counted) in fast.into_iter().chain(slow) {
-        let mut state = Executor { machine: raised(), ..Executor::default() };
-        let mut timers = LeaseTimers::default();
-        timers.set_latency_allowance_ms(allowance_ms);
-        timers.observe(0, Contact::Quorum, &state);
-        timers.observe(100, Contact::Leader, &state);
-        ensure!(!timers.needs_read_barrier(), "a node without leases sends barriers");
-        state.machine.apply(&call(Request::Grant { id: 1, ttl: 5 }));
-        state.applied += 1;
-        for (ms, contact, waits) in
-            [(100, Contact::Leader, false), (silence_ms - 1, Contact::Leader, true), (1, Contact::Quorum, false)]
-        {
-            timers.observe(ms, contact, &state);
-            timers.take_report();
-            same!(timers.needs_read_barrier(), waits, "whether a barrier is needed after {ms} ms with {contact:?}");
-        }
-        let left = timers.lease(1).map(|lease| timers.remaining_ms(1, lease));
-        same!(left, Some(5000 - counted), "what is left of 5 s after a silence of {silence_ms} ms");
-    }
-    slow_cluster()
-}
-
-/// Answers to reports, and expiries, with an allowance of 3 s.
-fn slow_cluster() -> Check {
-    for (report_ms, is_answered) in [(4249, false), (4250, true)] {
-        let mut state = Executor { machine: raised(), ..Executor::default() };
-        let mut timers = LeaseTimers::default();
-        timers.set_latency_allowance_ms(3000);
-        state.machine.apply(&call(Request::Grant { id: 1, ttl: 5 }));
-        timers.observe(0, Contact::Quorum, &state);
-        let report = timers.take_report();
-        timers.record_report_outcome(true);
-        for (ms, waits) in [(1999, true), (1, false)] {
-            timers.observe(ms, Contact::Quorum, &state);
-            same!(
-                timers.may_overstate_remaining_ttl(0, NEWEST_LEVEL),
-                waits,
-                "whether questions wait in a slow cluster"
-            );
-        }
-        if let Some(report) = report {
-            state.machine.apply(&report.into());
-        }
-        timers.observe(report_ms - 2000, Contact::Quorum, &state);
-        same!(timers.take_report().is_some(), is_answered, "whether a report that took {report_ms} ms is answered");
-        for (ms, due) in [(6499 - report_ms, 0), (1, 1)] {
-            timers.observe(ms, Contact::Quorum, &state);
-            same!(timers.due(true).len(), due, "the expiries half an allowance after the TTL");
-        }
-        for (ms, answers) in [(3000, false), (2999, !is_answered), (0, false)] {
-            timers.set_latency_allowance_ms(ms);
-            same!(timers.take_report().is_some(), answers, "whether an allowance of {ms} ms causes a late answer");
-        }
-    }
-    Ok(())
 }
 
 pub(super) fn explore() -> Found {

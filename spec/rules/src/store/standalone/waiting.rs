@@ -2,12 +2,12 @@
 //! cursors.
 
 use super::reference::has;
-use super::requests::{call, keys, put, txn, write};
+use super::requests::{call, keys, put, txn};
 use super::{Check, Commands, Found, Step, raised};
 use crate::collections::VecMap;
 use paxos_consensus::machine::StateMachine;
 use paxos_rules_core::{ensure, same};
-use paxos_store::{Bytes, Cursor, KeyRange, Mvcc, Request, Revision, Waiting, Write};
+use paxos_store::{Cursor, KeyRange, Mvcc, Request, Revision, Waiting};
 
 /// The key that each revision from 2 on writes. The last one is followed by a compaction.
 const WRITTEN: [&str; 4] = ["a", "c", "b", "d"];
@@ -82,27 +82,6 @@ impl WatchesWithReference {
         }
         Ok(())
     }
-}
-
-/// A change wakes a watch exactly if its range has the key, whatever their bytes have in common.
-pub(super) fn ranges() -> Check {
-    let texts: [&[u8]; 11] = [b"\0", b"\0a", b"a", b"a\0", b"aa", b"ab", b"ab\xff", b"ac", b"b", b"\xff", b"\xff\xff"];
-    let ranges =
-        texts.iter().flat_map(|key| texts.iter().chain(&[&b""[..]]).map(move |end| (*key, *end)).collect::<Vec<_>>());
-    let ranges = Vec::from_iter((0..).zip(ranges.map(|(key, end)| KeyRange { key: key.into(), end: end.into() })));
-    for key in texts.map(Bytes::from) {
-        let mut store = raised();
-        let mut waiting = Waiting::default();
-        waiting.advance(&store);
-        for (number, keys) in &ranges {
-            ensure!(waiting.insert(*number, store.watch(keys.clone(), 0)).is_ok(), "a new watch cannot wait");
-        }
-        store.apply(&call(Request::Write(Write { key: key.clone(), ..write("", "x") })));
-        let woken = Vec::from_iter(waiting.advance(&store).into_iter().map(|(_, cursor)| cursor.keys));
-        let wanted = Vec::from_iter(ranges.iter().map(|(_, keys)| keys.clone()).filter(|keys| has(keys, &key)));
-        same!(woken, wanted, "the watches that a write of {key:?} wakes");
-    }
-    Ok(())
 }
 
 pub(super) fn explore() -> Found {

@@ -11,8 +11,6 @@ pub enum Method {
     Induction,
     /// Random runs with fixed seeds.
     Seeded,
-    /// A list of cases.
-    Cases,
 }
 
 impl Method {

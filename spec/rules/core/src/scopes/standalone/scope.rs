@@ -107,8 +107,8 @@ impl StandaloneScope {
         self.run_with(&RunOptions::default(), Some(time))
     }
 
-    /// Stateright's UI for this scope, and its model if that is a `SpaceModel`. A list of cases or
-    /// of seeded runs has no UI.
+    /// Stateright's UI for this scope, and its model if that is a `SpaceModel`. A list of seeded
+    /// runs has no UI.
     pub fn ui(&self) -> Option<(Ui, Option<SpaceModel>)> {
         self.explore_in(Context { wants_ui: true, deadline: Some(now()), ..Context::default() }).1.ui
     }

@@ -104,22 +104,6 @@ pub fn at_level_2() -> Mvcc {
     machine
 }
 
-/// A test case: its description, and the function that checks it.
-pub type Case = (&'static str, fn() -> Check);
-
-pub fn run_cases(cases: &[Case]) -> Found {
-    let mut found = Found { depth: 1, ..Found::default() };
-    for (story, check) in cases.iter().take_while(|_| !time_is_up()) {
-        found.unique += 1;
-        found.generated += 1;
-        let panicked = |payload: Box<_>| Err(format!("it panics: {}", crate::engine::panic_text(&*payload)));
-        if let Err(why) = std::panic::catch_unwind(check).unwrap_or_else(panicked) {
-            return Found { broken: Some((vec![(*story).into()], why)), ..found };
-        }
-    }
-    found
-}
-
 impl Step for Command {
     fn describe(&self) -> String {
         format!("the machine applies {}", brief(self))

@@ -2,8 +2,8 @@
 
 use paxos_consensus::kv;
 use paxos_store::{
-    Call, Caller, Command, Compare, Delete, FirstToken, KeyRange, LeaseId, Maintenance, Mvcc, Operation, PasswordHash,
-    Put, Range, Relation, Request, Revision, Target, TokenChange, Txn, UserChange, Write,
+    Alarm, AlarmKind, Call, Caller, Command, Compare, Delete, FirstToken, KeyRange, LeaseId, Maintenance, Mvcc,
+    Operation, PasswordHash, Put, Range, Relation, Request, Revision, Target, TokenChange, Txn, UserChange, Write,
 };
 
 /// The keys from `key` up to `end`, as etcd names them.
@@ -96,7 +96,7 @@ pub fn end_of_restore() -> Command {
 /// Every password hash begins with this text, so that a check can tell whether a trace shows one.
 pub(super) const HASH: &str = "$2a$";
 
-pub(super) fn password(text: &str) -> Option<PasswordHash> {
+pub fn password(text: &str) -> Option<PasswordHash> {
     PasswordHash::new(format!("{HASH}{text}").as_bytes())
 }
 
@@ -111,4 +111,8 @@ pub(super) fn credentials(store: &Mvcc, name: &str) -> Caller {
         .map(Caller::Token)
         .or(holder.map(|login| Caller::Login(login.name.clone(), login.serial)))
         .unwrap_or(certificate)
+}
+
+pub fn alarm(member: u64, kind: AlarmKind, is_raised: bool) -> Request {
+    Request::Alarm { alarm: Alarm { member, kind }, is_raised }
 }

@@ -7,7 +7,7 @@
 
 use super::generator::{Choices, Generator, all_reads, kinds};
 use super::requests::{call, call_by, credentials, delete, first_token, put, put_leased, set_user, txn, write};
-use super::{Case, Check, Found, Pair, Questions, Step, roles, run_cases, snapshot};
+use super::{Check, Found, Pair, Questions, Step, roles, snapshot};
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Next, Space, SpaceModel, Start, salted};
 use paxos_consensus::kv::Kv;
@@ -109,11 +109,6 @@ impl Search {
         let mut starts = vec![self.start(&populate(!self.callers.is_empty()), Stage::Populated)];
         starts.extend(self.starts.iter().map(|script| self.start(script, Stage::Steps(0))));
         SpaceModel::new(self, "as-specified", starts).found()
-    }
-
-    pub fn run_after(self, cases: &[Case]) -> Found {
-        let found = run_cases(cases);
-        if found.broken.is_some() { found } else { self.run() }
     }
 
     fn start(&self, script: &[Command], stage: Stage) -> Start<SearchState> {

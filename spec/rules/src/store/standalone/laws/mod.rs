@@ -5,7 +5,6 @@
 //! law uses the reference store, so a mistake that both stores share does not escape them.
 
 mod commands;
-mod repeats;
 mod states;
 
 use super::generator::{Choices, all_commands, random_command};
@@ -26,28 +25,28 @@ const COMMANDS_PER_RUN: usize = 25;
 
 /// A store, and how it came about.
 #[derive(Clone)]
-struct State {
-    store: Mvcc,
+pub struct State {
+    pub store: Mvcc,
     /// The users who usually send requests.
-    callers: &'static [&'static str],
+    pub callers: &'static [&'static str],
     /// The last command. `None` for a populated store.
-    origin: Option<Rc<Applied>>,
+    pub origin: Option<Rc<Applied>>,
 }
 
 /// A command that was applied.
-struct Applied {
-    before: State,
-    command: Command,
-    reply: Reply,
-    after: Mvcc,
+pub struct Applied {
+    pub before: State,
+    pub command: Command,
+    pub reply: Reply,
+    pub after: Mvcc,
     /// The keys that the command has written or deleted.
-    changed_keys: Vec<Bytes>,
+    pub changed_keys: Vec<Bytes>,
 }
 
 impl State {
     /// The populated stores: without users, with enforced permissions, at feature level 2, and amid
     /// a restore.
-    fn populated() -> [State; 4] {
+    pub fn populated() -> [State; 4] {
         let restore = [Restore::Begin { revision: 5, clock: 0 }, Restore::Leases(vec![(1, 5), (2, 6)])];
         let restore = restore.map(|part| call(Request::Restore(part))).into();
         let scripts = [
@@ -65,7 +64,7 @@ impl State {
         })
     }
 
-    fn apply(&self, command: Command) -> Rc<Applied> {
+    pub fn apply(&self, command: Command) -> Rc<Applied> {
         let mut after = self.store.clone();
         let reply = after.apply(&command);
         let mut changed_keys = Vec::new();
@@ -77,16 +76,16 @@ impl State {
         Rc::new(Applied { before: self.clone(), command, reply, after, changed_keys })
     }
 
-    fn after(applied: &Rc<Applied>) -> State {
+    pub fn after(applied: &Rc<Applied>) -> State {
         State { store: applied.after.clone(), callers: applied.before.callers, origin: Some(applied.clone()) }
     }
 
     /// Applies each command within `distance` to this state.
-    fn apply_each(self, distance: usize) -> impl Iterator<Item = Rc<Applied>> {
+    pub fn apply_each(self, distance: usize) -> impl Iterator<Item = Rc<Applied>> {
         all_commands(&self.store, self.callers, distance).into_iter().map(move |command| self.apply(command))
     }
 
-    fn story(&self) -> Vec<String> {
+    pub fn story(&self) -> Vec<String> {
         let populated = || {
             let how = if self.store.is_restoring() { "by an unfinished restore" } else { "with keys and leases" };
             let users = self.store.users().all().len();
@@ -97,28 +96,28 @@ impl State {
 }
 
 impl Applied {
-    fn story(self: &Rc<Self>) -> Vec<String> {
+    pub fn story(self: &Rc<Self>) -> Vec<String> {
         let step = format!("{}, and replies {}", self.command.describe(), brief(&self.reply));
         self.before.story().into_iter().chain([step]).collect()
     }
 
-    fn call(&self) -> Option<&Call> {
+    pub fn call(&self) -> Option<&Call> {
         if let Command::Call(call) = &self.command { Some(call) } else { None }
     }
 
-    fn request(&self) -> Option<&Request> {
+    pub fn request(&self) -> Option<&Request> {
         self.call().map(|call| &call.request)
     }
 
-    fn result(&self) -> Option<&Result<Response, Error>> {
+    pub fn result(&self) -> Option<&Result<Response, Error>> {
         if let Reply::Returned(returned) = &self.reply { Some(&returned.result) } else { None }
     }
 
-    fn error(&self) -> Option<&Error> {
+    pub fn error(&self) -> Option<&Error> {
         self.result()?.as_ref().err()
     }
 
-    fn has_changed(&self) -> bool {
+    pub fn has_changed(&self) -> bool {
         self.after != self.before.store
     }
 }
@@ -151,13 +150,6 @@ pub(super) fn of_commands() -> Found {
         let single = starts.iter().flat_map(|start| start.clone().apply_each(2));
         let second = starts.iter().flat_map(|start| changed_states(start, 0)).flat_map(|state| state.apply_each(1));
         check_laws(tally, commands::LAWS, single.chain(second).chain(seeded_runs(&starts)), Applied::story)
-    })
-}
-
-pub(super) fn of_repeats() -> Found {
-    Tally::run(|tally| {
-        let starts = State::populated();
-        check_laws(tally, repeats::LAWS, starts.iter().flat_map(repeats::all), repeats::Repeat::story)
     })
 }
 
