@@ -2,7 +2,8 @@
 //!
 //! A [`CoveragePoint`] marks a branch of the replica's code that implements a rule. By default,
 //! `check` explores a set of small, bounded systems, called scopes. It fails if any point is left
-//! unreached after all of them, because that point's rule was never tested.
+//! unreached after all of them, because that point's rule was never tested. A few points are left
+//! to tests of fixed cases, in `spec/tests/cases/`.
 //!
 //! The replica only records that it reached a point. It never reads the record, so coverage cannot
 //! change what a handler does.

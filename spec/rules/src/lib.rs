@@ -18,6 +18,7 @@
 #![forbid(unsafe_code)]
 #![allow(missing_docs, reason = "only the check and its tests use most items")]
 
+pub mod coverage;
 pub mod scopes;
 pub mod store;
 

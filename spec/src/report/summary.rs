@@ -168,7 +168,7 @@ fn add_guarantees(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], cont
         store_on_replicas(text, ended);
     }
     if run.exit_status == 0 {
-        let reached = run.marks.as_ref().map(|marks| format!("all {} coverage points reached; ", marks.total));
+        let reached = run.marks.as_ref().map(|marks| format!("{} coverage points reached; ", marks.total));
         let odds = format!("odds that a hash collision hid a state: {}", odds(run.totals.collision_odds));
         text.say("Search: ", &(reached.unwrap_or_default() + &odds));
         if let Some(record) = &run.record {

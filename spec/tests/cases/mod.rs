@@ -19,14 +19,28 @@ mod reports;
 mod storage;
 pub(crate) mod store;
 
+use paxos_rules::coverage::LEFT_TO_CASES;
 use paxos_rules::scopes::probe::Tally;
 use paxos_rules::scopes::standalone::Found;
+use paxos_rules::verdict::coverage_points;
 
 fn assert_passes(found: Found) {
     if let Some((steps, why)) = found.broken {
         panic!("{why}, after:\n{}", steps.join("\n"));
     }
     assert!(found.unique > 0, "no case has run");
+}
+
+#[test]
+fn each_coverage_point_that_no_scope_has_is_reached() {
+    let unreached = || {
+        let points = coverage_points();
+        let is_reached = |name: &str| points.iter().any(|(point, _, is_reached)| point == name && *is_reached);
+        Vec::from_iter(LEFT_TO_CASES.into_iter().filter(|name| !is_reached(name)))
+    };
+    // The other tests of this process may have reached them already.
+    TESTS.iter().chain(store::TESTS).take_while(|_| !unreached().is_empty()).for_each(|(_, test)| test());
+    assert_eq!(unreached(), [""; 0]);
 }
 
 #[test]
