@@ -12,7 +12,7 @@ use super::response::{HttpResponse, is_long_lived_response};
 use super::routes::{is_exempt_from_connection_limit, is_served_on_port, outcome_label};
 use crate::api::etcd::gateway::{self, ClientConnectionInfo};
 use crate::api::etcd::{AnyBody, grpc};
-use crate::api::listener::{ClientConnection, PrefixedStream, SHUTDOWN_GRACE_PERIOD, wait_for_shutdown};
+use crate::api::listener::{ClientConnection, PrefixedStream, SHUTDOWN_GRACE_PERIOD, WholePreface, wait_for_shutdown};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
@@ -168,7 +168,7 @@ pub(super) async fn serve_connection(
         .keep_alive(over_limit.is_none())
         // A client that has closed its sending half may still read, so its request is answered.
         .half_close(true)
-        .serve_connection(TokioIo::new(stream), service);
+        .serve_connection(TokioIo::new(WholePreface::new(stream)), service);
     // At shutdown, keep the connection open until it is at least `SHUTDOWN_GRACE_PERIOD` old. The
     // client's first request may still be on its way. If the connection closed earlier, the client
     // could not tell whether that request was carried out.
@@ -192,7 +192,7 @@ pub(super) async fn serve_connection(
     }
     let is_answering = activity.has_request_in_flight();
     let Parts { io, read_buf, .. } = connection.into_parts();
-    let mut stream = io.into_inner();
+    let mut stream = io.into_inner().into_inner();
     let error = match end {
         CloseReason::Http(Err(_)) if read_buf.starts_with(grpc::HTTP2_PREFACE_PREFIX) => {
             let setup = grpc_setup(idle_timeout, None);

@@ -10,11 +10,13 @@ mod eviction;
 mod load;
 mod prefixed_stream;
 mod stalls;
+mod whole_preface;
 
 pub(super) use eviction::ConnectionActivity;
 pub(super) use load::{ClientIdentity, LoadTotals};
 pub(super) use prefixed_stream::PrefixedStream;
 pub(super) use stalls::LongLivedMarker;
+pub(super) use whole_preface::WholePreface;
 
 use crate::api::shares::MemoryPools;
 use client_socket::{ClientSocket, WriteTimeoutStream};

@@ -79,7 +79,11 @@ fn pings_and_any_number_of_streams_are_answered() {
     let mut socket = TcpStream::connect(&cluster.http_addresses[0]).unwrap();
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     // The preface may come in pieces.
-    socket.write_all(b"PRI * HTTP/2.0\r\n").unwrap();
+    socket.set_nodelay(true).unwrap();
+    for piece in ["P", "RI * HTTP/2.0\r\n"] {
+        socket.write_all(piece.as_bytes()).unwrap();
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
     let mut sent = [b"\r\nSM\r\n\r\n", &frame(4, 0, 0, &[])[..]].concat();
     let head = headers(WATCH);
     for number in 0..1100 {
