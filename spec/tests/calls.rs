@@ -1,4 +1,4 @@
-//! Checks that the scopes call the functions of `model/` that nodes call.
+//! Checks that the scopes or the fixed cases call the functions of `model/` that nodes call.
 //!
 //! A scope that calls only a function's callee, or repeats what the node does around it, leaves the
 //! node's own path unchecked. The test compares names, so it cannot tell apart two functions that
@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 
 const MODEL: [&str; 3] = ["model/consensus/src", "model/storage/src", "model/store/src"];
 const NODES: [&str; 3] = ["src", "crates/runtime/src", "crates/embed/src"];
-const SCOPES: [&str; 2] = ["spec/rules/src", "spec/rules/core/src"];
+const CASES: &str = "spec/tests/cases";
+const SCOPES: [&str; 3] = ["spec/rules/src", "spec/rules/core/src", CASES];
 
 /// The parts of the model that no default scope runs: see `spec/mutation/survivors.txt`.
 const ONLY_TESTED: [&str; 3] =
@@ -39,7 +40,8 @@ const CALLED_THROUGH: &[(&str, &str)] = &[
 /// The lines of the Rust files below `directories`, without comments and tests.
 fn code(directories: &[&str]) -> Vec<String> {
     let is_code = |file: &String| {
-        file.ends_with(".rs") && !file.contains("test") && !ONLY_TESTED.iter().any(|part| file.starts_with(part))
+        let is_test = file.contains("test") && !file.starts_with(CASES);
+        file.ends_with(".rs") && !is_test && !ONLY_TESTED.iter().any(|part| file.starts_with(part))
     };
     let files = directories.iter().flat_map(|directory| files_below(directory)).filter(is_code);
     let mut lines = Vec::new();

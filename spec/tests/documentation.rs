@@ -290,7 +290,10 @@ fn every_command_in_the_documentation_exists() {
         let blocks = text.split("```").skip(1).step_by(2).flat_map(str::lines);
         for line in blocks.chain(quoted(&text)) {
             let command = line.split('#').next().unwrap_or_default();
-            let words: Vec<&str> = command.split_whitespace().skip_while(|word| word.contains('=')).collect();
+            // What is in single quotes counts as one word.
+            let parts = command.split('\'').zip([false, true].into_iter().cycle());
+            let words = parts.flat_map(|(part, is_quoted)| if is_quoted { "QUOTED" } else { part }.split_whitespace());
+            let words: Vec<&str> = words.skip_while(|word| word.contains('=')).collect();
             match words.as_slice() {
                 ["cargo", "run", "--bin", "check" | "agreement"]
                 | ["cargo", "run", "--bin", "agreement", "explore"] => {}

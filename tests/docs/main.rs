@@ -236,6 +236,7 @@ fn every_identifier_that_a_page_names_is_in_the_sources() {
         "spec/mutation",
         "spec/proof",
         "spec/tla",
+        "spec/tests/cases",
         "clients",
         "examples",
         "benches",

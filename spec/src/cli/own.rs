@@ -17,7 +17,8 @@ pub(super) fn run(
     console: &mut Console<'_>,
 ) -> Result<u8, String> {
     let CustomScopeArguments { address, threads, seconds, memory_mib, property, json, .. } = given;
-    let file = given.file.as_deref().map(bounds::read).transpose()?.unwrap_or_default();
+    let file =
+        given.file.as_ref().map(|file| bounds::read(&console.directory.join(file))).transpose()?.unwrap_or_default();
     let mut all = bounds::settings(&file.header)?;
     all.retain(|(name, _)| settings.iter().all(|(other, _)| other != name));
     all.extend(settings);

@@ -322,7 +322,11 @@ fn an_invalid_mutant_is_refused_before_anything_is_built() {
         let misspelt = whole.replace("agreement", "agreemnt");
         refused(file, &misspelt, "there is no property `agreemnt`; nearest is `agreement`");
     }
-    refused("a.toml", &table.replace("property =", "#"), "mutant `one-slot`: give it a `scope` and a `property`");
+    refused(
+        "a.toml",
+        &table.replace("property =", "#"),
+        "mutant `one-slot`: give it either a `scope` and a `property`, or a `test`",
+    );
     refused("bug.patch", "--- a/x\n+++ b/x\n", "no `Mutant:` before the diff");
     refused("bug.patch", &patch.replace("--- a/x\n", ""), "it has no diff");
     let (status, _, err) = check_in(root.path(), &Fake::default(), &["mutants"]);

@@ -13,12 +13,15 @@ use cel::{Context, IdedExpr, parser::Parser};
 use fields::{LISTS, List, describe_fields};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
+use std::thread;
 use std::time::Duration;
 
 const CHARACTERS_MAX: usize = 2000;
 /// Parsing and evaluating recurse, so these limits protect the stack.
 const BRACKETS_MAX: u16 = 16;
 const DEPTH_MAX: usize = 48;
+/// The parser gets a stack of this size. It needs megabytes before it notices too many brackets.
+const PARSER_STACK_BYTES: usize = 256 << 20;
 
 /// How long a search of the Explorer may take.
 const TIME_MAX: Duration = Duration::from_secs(30);
@@ -66,6 +69,15 @@ fn mistake(why: &str) -> String {
 impl Question {
     /// Parses `text`. An error says what is wrong, and lists the fields.
     pub(crate) fn parse(text: &str) -> Result<Question, String> {
+        thread::scope(|threads| {
+            let parser = thread::Builder::new().stack_size(PARSER_STACK_BYTES);
+            let parsing = parser.spawn_scoped(threads, || Question::parse_here(text));
+            let parsed = parsing.map_err(|error| format!("cannot start a thread: {error}"))?.join();
+            parsed.unwrap_or_else(|_| Err(mistake("this is not an expression of CEL")))
+        })
+    }
+
+    fn parse_here(text: &str) -> Result<Question, String> {
         if text.trim().is_empty() || text.len() > CHARACTERS_MAX {
             return Err(mistake(&format!("an expression has 1 to {CHARACTERS_MAX} characters")));
         }

@@ -59,5 +59,6 @@ fn a_wrong_expression_is_refused_with_its_mistake_and_the_fields() {
         let error = distance("", expression).unwrap_err();
         assert!(error.contains(mistake) && error.ends_with(&describe_fields()), "{expression}: {error}");
     }
+    assert!(distance("", &format!("{}1 > 0", "1 + ".repeat(45))).is_ok(), "the deepest one fits on a stack");
     assert!(Question::parse("nodes.map(n, {'a': n.log.map(e, e.value)})").is_ok());
 }

@@ -21,8 +21,7 @@ const PARAGRAPH_LINES: usize = 3;
 /// The maximum number of scopes or coverage points that are listed for one kind of failure.
 const LISTED_MAX: usize = 10;
 
-const PROVED: &str =
-    "Copied disks and `node replace` in a pair are outside the proof; the rest of the protocol is proved.";
+const PROVED: &str = "The protocol is proved, except for copied disks and `node replace` in a pair.";
 const NOT_PROVED: &str = "The proof does not apply: the checker's rules are no longer those that it was compared with. \
                           Change spec/proof/ to match, and run spec/proof/run.";
 
@@ -110,12 +109,13 @@ fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         scopes.retain(|scope| ranges::voters(scope) == Some(count));
         let all = states(&scopes);
         scopes.retain(|scope| !ranges::is_scripted(scope) && ranges::delivers_votes(scope));
-        format!("{count} voters in {} ({})", thousands(all), thousands(states(&scopes)))
+        (thousands(all), thousands(states(&scopes)))
     };
-    if ended.len() > 1 && !context.is_other_machine {
+    if ended.len() > 1 && !context.is_other_machine && !exercising(ended, "agreement", context).is_empty() {
         let [three, four, five] = [3, 4, 5].map(of_voters);
-        let legend = "In brackets are those of scopes that start empty and deliver votes.";
-        text.say("", &format!("In states, that is known for {three}, {four} and {five}. {legend}"));
+        let all = format!("With 3, 4 and 5 voters, it holds in {}, {} and {} states.", three.0, four.0, five.0);
+        let empty = format!("{}, {} and {}", three.1, four.1, five.1);
+        text.say("", &format!("{all} Of these, {empty} follow an empty start, with votes delivered."));
     }
 }
 

@@ -46,7 +46,7 @@ fn shortening_keeps_only_the_steps_that_a_violation_needs() {
 fn a_script_that_cannot_be_played_is_a_violation_that_says_why() {
     for (script, why) in [
         (
-            vec![SetupStep::Admit(4), SetupStep::Admit(4)],
+            vec![SetupStep::Admit(4).so_that(Goal::Unanswered(4)), SetupStep::Admit(4)],
             "the request of client 4 arrives, and all that follows happens: client 4 has no request in flight",
         ),
         (vec![SetupStep::Fire(1, Timer::Deadline(7))], "the deadline of request 7 timer of node 1 runs out"),

@@ -11,7 +11,8 @@ const POSSIBLY_INTENDED_FINDINGS: [&str; 6] =
     ["admits_everybody", "even_voters", "no_tls", "no_users", "slow_link", "upgrade"];
 /// The codes of the remaining findings that `--accept` allows. `kv doctor` prints no hint about
 /// `--accept` for these.
-const OTHER_ACCEPTABLE_FINDINGS: [&str; 30] = [
+const OTHER_ACCEPTABLE_FINDINGS: [&str; 31] = [
+    "protocols",
     "broken_link",
     "certificate",
     "certificate_files",

@@ -39,7 +39,7 @@ fn the_first_line_says_whether_heartbeats_are_delivered() {
 
 #[test]
 fn a_search_that_keeps_growing_says_so_once_and_names_options() {
-    let (status, _, err) = check_run("--replicas 5 --crashes 2 --threads 1 --seconds 4");
+    let (status, _, err) = check_run("--replicas 5 --slots 2 --crashes 2 --threads 1 --seconds 4");
     assert_eq!((status, err.matches("The search keeps growing").count()), (2, 1), "{err}");
     for option in ["--lose heartbeats", "--crashes 1", "--replicas 3"] {
         assert!(err.contains(&format!("({option})\n")), "{err}");

@@ -37,7 +37,7 @@ fn assert_plain(text: &str) {
 }
 
 #[test]
-fn a_pass_of_all_scopes_fits_into_46_lines_of_a_hundred_columns() {
+fn a_pass_of_all_scopes_fits_into_48_lines_of_a_hundred_columns() {
     let report = |name: &str| {
         let properties = Scopes.properties(name, true);
         let holding: Vec<_> = properties.iter().map(|name| (name.as_str(), Verdict::Holds)).collect();
@@ -46,9 +46,9 @@ fn a_pass_of_all_scopes_fits_into_46_lines_of_a_hundred_columns() {
     let mut run = run(Scopes.scopes().iter().map(|scope| report(&scope.name)).collect(), 0);
     run.marks = Some(CoverageReport { total: 300, unreached: vec![] });
     run.record = Some(format!("spec/record.json differs in {}", "the counts of a-scope, ".repeat(200)));
-    let text = summary(&run, &Context { larger_left_out: 100, ..Context::default() });
+    let text = summary(&run, &Context { larger_left_out: 100, rules_are_proved: true, ..Context::default() });
     // `cargo run` prints two lines of its own.
-    assert_fits(&text, 44);
+    assert_fits(&text, 46);
     assert!(text.contains("Record: spec/record.json differs") && !text.contains("has tested"), "{text}");
     assert!(text.starts_with("Agreement holds") && text.contains("The largest scope that starts empty"), "{text}");
     assert!(last(&text).starts_with("PASSED: "), "{text}");
