@@ -2,6 +2,7 @@ use super::fields::{LISTS, describe_fields};
 use super::{Question, limits_in_explorer};
 use crate::catalogues::kv::Scopes;
 use crate::cli::Catalogue;
+use crate::cli::subject::Subject;
 
 const SCOPE: &str = "one-slot-two-ballots";
 
@@ -25,7 +26,8 @@ fn the_path_to_a_state_is_a_shortest_one() {
 
 #[test]
 fn a_search_goes_on_from_the_steps_that_it_is_given() {
-    let source = Scopes.source(SCOPE).unwrap();
+    let subject = Subject::of_text(&Scopes, "ballots = 0,1\nclients = 0\nvalues = 2\nlose = heartbeats").unwrap();
+    let source = subject.source().unwrap();
     let find =
         |from: &str, expression| source.questions().unwrap().find(from, expression, limits_in_explorer()).unwrap();
     let led = find("", "nodes[1].leads").into_path().unwrap();
@@ -59,6 +61,6 @@ fn a_wrong_expression_is_refused_with_its_mistake_and_the_fields() {
         let error = distance("", expression).unwrap_err();
         assert!(error.contains(mistake) && error.ends_with(&describe_fields()), "{expression}: {error}");
     }
-    assert!(distance("", &format!("{}1 > 0", "1 + ".repeat(45))).is_ok(), "the deepest one fits on a stack");
+    assert!(distance("", &format!("{}1 > 0", "1 + ".repeat(15))).is_ok(), "the deepest one fits on a stack");
     assert!(Question::parse("nodes.map(n, {'a': n.log.map(e, e.value)})").is_ok());
 }

@@ -102,7 +102,7 @@ fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         let states = counted(scope.unique_states, "state");
         let bounds = ranges::in_plain_words(&scope.bounds);
         let largest = format!("The largest scope that starts empty is `{name}` ({states}): {bounds}.");
-        text.say("", &format!("Agreement holds: at most one value is chosen or decided in a slot. {largest}"));
+        text.say("", &format!("Agreement holds: no slot ever gets two different values. {largest}"));
     }
     let of_voters = |count: u64| {
         let mut scopes = exercising(&exhaustive(ended), "agreement", context);
