@@ -107,7 +107,7 @@ pub(super) fn ask(
                 (2, format!("INCOMPLETE: the expression is false in the nearest {searched}; see {limit}."))
             }
         };
-        console.say(&format!("{bounds}\n{verdict}"));
+        console.say(&format!("{bounds}\n{}{verdict}", sought.note));
         return Ok(status);
     };
     let mut data = source.along(&steps);

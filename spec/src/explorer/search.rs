@@ -97,7 +97,7 @@ impl<M: Specified> Questions for Walk<M> {
         });
         result?;
         let path = tree.found.map(|found| self.links(&[before, tree.path_to(found)].concat()));
-        Ok(Sought { path, states: tree.states(), stop: tree.stop })
+        Ok(Sought { path, states: tree.states(), stop: tree.stop, note: evaluator.note_on_texts() })
     }
 
     fn graph(&self, steps: &str, fields: &str) -> Result<Value, String> {

@@ -66,11 +66,15 @@ pub(super) fn not_found<'a>(wanted: &Step, possible: impl Iterator<Item = &'a St
 pub(crate) fn follow(source: &dyn Source, steps: &[Step]) -> Followed {
     let names = source.along("")["about"]["nodes"].take();
     let mut followed = Followed::default();
+    let mut choices = None;
     for wanted in steps {
-        let actions = source.choices(&followed.links());
-        let offered = Step::of_actions(&names, &actions);
+        let (actions, offered) = &*choices.get_or_insert_with(|| {
+            let actions = source.choices(&followed.links());
+            let offered = Step::of_actions(&names, &actions);
+            (actions, offered)
+        });
         let has_effect = |index: usize| actions[index]["does"] == true;
-        let Some(index) = find(wanted, &offered, &has_effect) else {
+        let Some(index) = find(wanted, offered, &has_effect) else {
             let possible = offered.iter().enumerate().filter(|(index, _)| has_effect(*index));
             return Followed { stuck: Some(not_found(wanted, possible.map(|(_, step)| step))), ..followed };
         };
@@ -82,6 +86,7 @@ pub(crate) fn follow(source: &dyn Source, steps: &[Step]) -> Followed {
                 followed.notes.push(format!("line {line}: `{wanted}` is now `{}`", offered[index].label));
             }
             followed.taken.push((text("link").into(), wanted.caption.clone()));
+            choices = None;
         } else if text("idle") == NO_EFFECT {
             followed.notes.push(format!("line {line}: `{wanted}` has no effect{why}"));
         } else {

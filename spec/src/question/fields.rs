@@ -48,6 +48,24 @@ pub(super) fn exists(field: &str) -> bool {
     LISTS.iter().flat_map(|list| list.fields()).chain(&OF_LOG).any(|known| *known == field)
 }
 
+const ROLES: [&str; 4] = ["follower", "pre-candidate", "candidate", "leader"];
+
+/// Fails if `field` can never equal `constant`. CEL would just call such a comparison false.
+pub(super) fn may_equal(field: &str, constant: &Value) -> Result<(), String> {
+    let (fits, values) = match field {
+        "role" => (ROLES.iter().any(|role| constant == role), format!("one of {ROLES:?}")),
+        "kind" => {
+            let is_kind = |text: &str| text.chars().all(|c| c.is_ascii_lowercase() || c == '-');
+            (constant.as_str().is_some_and(is_kind), "a word in lower case, such as \"pre-vote\"".into())
+        }
+        "text" | "value" => (constant.is_string(), "a text in quotes".into()),
+        "leads" => (constant.is_boolean(), "true or false".into()),
+        "decided" => (!constant.is_string(), "a number, or in a log true or false".into()),
+        _ => (constant.is_number(), "a number".into()),
+    };
+    if fits { Ok(()) } else { Err(format!("`{field}` is never {constant}: it is {values}")) }
+}
+
 /// The lists with their fields, and an example.
 pub(crate) fn describe_fields() -> String {
     let line = |name: &str, fields: &[&str]| format!("  {name:<13} {}\n", fields.join(", "));

@@ -8,7 +8,7 @@ pub(crate) mod fields;
 
 use crate::engine::{self, Limits, Stop};
 use crate::report::table::thousands;
-use cel::common::ast::{EntryExpr, Expr};
+use cel::common::ast::{EntryExpr, Expr, LiteralValue, operators};
 use cel::{Context, IdedExpr, parser::Parser};
 use fields::{LISTS, List, describe_fields};
 use serde_json::Value;
@@ -36,7 +36,7 @@ pub(crate) fn limits_in_explorer() -> Limits {
 /// An expression that names only fields which exist.
 pub(crate) struct Question {
     expression: IdedExpr,
-    /// The lists and the fields that it names.
+    /// The lists and the fields that it names, and its texts with their quotes.
     names: BTreeSet<String>,
 }
 
@@ -48,17 +48,20 @@ pub struct Sought<P> {
     pub(crate) states: usize,
     /// The limit at which the search has ended.
     pub(crate) stop: Option<Stop>,
+    /// See [`Evaluator::note_on_texts`].
+    pub(crate) note: String,
 }
 
 impl<P> Sought<P> {
     /// The path, or else a sentence on why there is none.
     pub(crate) fn into_path(self) -> Result<P, String> {
         let states = thousands(self.states as u64);
-        self.path.ok_or_else(|| match self.stop {
+        let why = match self.stop {
             None => format!("This never happens from here within the bounds: it is in none of {states} states."),
             Some(Stop::Time) => format!("The search ran out of time, after {states} states without it."),
             Some(_) => format!("The search ran out of memory, after {states} states without it."),
-        })
+        };
+        self.path.ok_or(self.note + &why)
     }
 }
 
@@ -97,7 +100,7 @@ impl Question {
     }
 }
 
-/// Adds the lists and fields that `expression` names, and fails at one that does not exist. CEL
+/// Adds the lists, fields and texts of `expression`, and fails at a name that does not exist. CEL
 /// itself would notice that only in a state in which it evaluates that part.
 fn collect_names(
     expression: &IdedExpr,
@@ -121,7 +124,21 @@ fn collect_names(
             names.insert(select.field.clone());
             vec![&select.operand]
         }
-        Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).collect(),
+        Expr::Call(call) => {
+            if let [left, right] = &call.args[..]
+                && [operators::EQUALS, operators::NOT_EQUALS].contains(&call.func_name.as_str())
+                && let (Expr::Select(select), Expr::Literal(it)) | (Expr::Literal(it), Expr::Select(select)) =
+                    (&left.expr, &right.expr)
+                && fields::exists(&select.field)
+            {
+                fields::may_equal(&select.field, &constant(it))?;
+            }
+            call.target.as_deref().into_iter().chain(&call.args).collect()
+        }
+        Expr::Literal(LiteralValue::String(text)) => {
+            names.insert(Value::from(text.inner()).to_string());
+            Vec::new()
+        }
         Expr::Comprehension(it) => {
             variables.extend([&it.iter_var, &it.accu_var].into_iter().chain(&it.iter_var2).map(String::as_str));
             vec![&it.iter_range, &it.accu_init, &it.loop_cond, &it.loop_step, &it.result]
@@ -137,6 +154,17 @@ fn collect_names(
         Expr::Literal(_) | Expr::Struct(_) | Expr::Unspecified => Vec::new(),
     };
     parts.into_iter().try_for_each(|part| collect_names(part, &variables, depth + 1, names))
+}
+
+fn constant(literal: &LiteralValue) -> Value {
+    match literal {
+        LiteralValue::Boolean(it) => (**it).into(),
+        LiteralValue::Double(it) => (**it).into(),
+        LiteralValue::Int(it) => (**it).into(),
+        LiteralValue::UInt(it) => (**it).into(),
+        LiteralValue::String(it) => it.inner().into(),
+        LiteralValue::Bytes(_) | LiteralValue::Null => Value::Null,
+    }
 }
 
 /// Takes one element of a list: a key that only equal elements share, and a way to get its data.
@@ -165,6 +193,13 @@ impl<'a> Evaluator<'a> {
             cel::Value::Bool(is_true) => Ok(is_true),
             other => Err(mistake(&format!("the expression must be true or false, but it gives {}", in_words(&other)))),
         }
+    }
+
+    /// A line for each text of the expression that no state has had so far. It may be mistyped.
+    pub(crate) fn note_on_texts(&self) -> String {
+        let texts = self.question.names.iter().filter_map(|name| name.strip_prefix('"')?.strip_suffix('"'));
+        let unseen = texts.filter(|text| !self.by_text.keys().any(|element| element.contains(text)));
+        unseen.map(|text| format!("No state has the text \"{text}\" in these fields. Is it mistyped?\n")).collect()
     }
 
     /// The value of the expression in a state, as text.

@@ -182,5 +182,5 @@ pub(super) fn find(
     });
     result?;
     let path = tree.found.map(|found| tree.path_to(found).iter().map(|step| parts.borrow().describe(step)).collect());
-    Ok(Sought { path, states: tree.states(), stop: tree.stop })
+    Ok(Sought { path, states: tree.states(), stop: tree.stop, note: evaluator.note_on_texts() })
 }

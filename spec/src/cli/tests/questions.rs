@@ -48,6 +48,9 @@ fn an_expression_is_found_or_refuted_or_holds() {
     assert_ends(directory, &["run", "--never", TWO_LEAD], 1, "FAILED: the expression is true after 6 steps");
     assert_ends(directory, &[&lone[..], &["--find", TWO_LEAD]].concat(), 1, "NOT FOUND");
     assert_ends(directory, &[&lone[..], &["--never", TWO_LEAD]].concat(), 0, "PASSED");
+    let mistyped = "messages.exists(m, m.kind == 'prepair' && m.kind != 'promise')";
+    let text = assert_ends(directory, &[&lone[..], &["--never", mistyped]].concat(), 0, "PASSED");
+    assert!(text.contains(r#"No state has the text "prepair""#) && !text.contains(r#"text "promise""#), "{text}");
     let (status, text) = check(directory, &["run", "--never", "nodes.exists(n, n.led)"]);
     assert!(status == 2 && text.contains("there is no field `led`") && text.contains("role, leads"), "{text}");
 }
@@ -65,4 +68,8 @@ fn a_search_begins_after_the_steps_of_a_file() {
         "FOUND: the expression is true after 3 steps",
     );
     assert_ends(directory, &["run", "elected.path"], 0, "PASSED");
+    // The heartbeat of the script's last step is lost like any other.
+    put(directory, "bare.path", steps);
+    assert_ends(directory, &["run", "bare.path", "--ballots=0,1", "--lose=heartbeats"], 0, "PASSED");
+    assert_ends(directory, &["run", "bare.path", "--never", "messages.exists(m, m.kind == 'heartbeat')"], 0, "PASSED");
 }

@@ -112,7 +112,12 @@ impl<M: Specified> ScopeOf<M> {
     /// [`Self::begin`].
     #[inline(never)]
     pub fn system(&self, variation: Variation<'_>) -> Result<SystemOf<M>, Box<Broken<M>>> {
-        let beginning = self.begin(variation.sought)?;
+        let mut beginning = self.begin(variation.sought)?;
+        let lost = self.losses.lost::<M>();
+        // Single steps leave all that they send in flight. Other scripts choose what they hold back.
+        if self.prefix.iter().any(|step| matches!(step, SetupStep::Single(..))) {
+            beginning.network.retain(|(src, dst, message)| !lost(*src, *dst, message));
+        }
         let mut nodes = self.nodes();
         self.downgraded.iter().for_each(|node| run_first_release(&mut nodes[*node]));
         let mut checker = self.checker_for(variation.sought);
@@ -138,7 +143,7 @@ impl<M: Specified> ScopeOf<M> {
             caps: self.elections.clone(),
             reducible: network::reducible::<M>(self.timers.step_down, falls_behind, hears_unlisted_candidate),
             once: |_, message| arrives_once(message),
-            lost: self.losses.lost::<M>(),
+            lost,
             timers: |_, _| true,
         };
         Ok(System::new(parties, Oracle::new(self.clone(), checker), settings).beginning(beginning.into_engine()))

@@ -22,8 +22,9 @@ pub(super) fn scopes() -> Vec<Scope> {
         replicas,
         restarts: Some(0),
         restarting: vec![],
-        clients: vec![one_operation_each(&[0, 1])],
-        elections: (0..replicas).map(|node| u8::from(node < 2)).collect(),
+        clients: vec![one_operation_each(&[0, replicas - 1])],
+        // The first and the last, since a wrong quorum is likely to keep neighbours together.
+        elections: (0..replicas).map(|node| u8::from(node == 0 || node == replicas - 1)).collect(),
         witnesses: vec![Witness::Chosen, Witness::Recovered],
         ..votes(name, description)
     };
