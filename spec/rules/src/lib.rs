@@ -11,9 +11,6 @@
 //! The folder `store` has the scopes and properties of the store that nodes run, and `storage`
 //! those of the disk. All other files are about consensus, and use only the small state machine
 //! `Kv`.
-//!
-//! Items marked `#[doc(hidden)]` are public only for the crates and tests of this workspace, and
-//! may change in any release.
 
 #![forbid(unsafe_code)]
 #![allow(missing_docs, reason = "only the check and its tests use most items")]
