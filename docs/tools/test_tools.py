@@ -28,7 +28,8 @@ class Tutorial(unittest.TestCase):
                 self.assertIn(story, STORY.findall(text))
                 self.assertIn("<!-- excerpt model/", text)
                 quoted = {step.line: step.quoted for step in steps(text) if isinstance(step, Command)}
-                self.assertIn("\nFAILED: ", quoted["cargo first"])
+                first = next(output for line, output in quoted.items() if line.startswith("cargo first"))
+                self.assertIn("\nFAILED: ", first)
                 self.assertRegex("".join(quoted.values()), r"(?m)^`[a-z-]+` does not hold")
 
     def test_each_excerpt_matches_its_source(self) -> None:

@@ -82,6 +82,7 @@ fn pings_and_any_number_of_streams_are_answered() {
     socket.set_nodelay(true).unwrap();
     for piece in ["P", "RI * HTTP/2.0\r\n"] {
         socket.write_all(piece.as_bytes()).unwrap();
+        #[allow(clippy::disallowed_methods, reason = "nothing shows that the node has read the piece")]
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
     let mut sent = [b"\r\nSM\r\n\r\n", &frame(4, 0, 0, &[])[..]].concat();
