@@ -39,6 +39,8 @@ SERVES_UNTIL_CTRL_C = re.compile(r" (dev|explore)\b(?!.* --write)")
 STATUS_OF_VERDICT = {"FAILED": 1, "not every state was searched": 2}
 COUNTEREXAMPLE = re.compile(r"(?ms)^`\S+` does not hold in scope .*?^Written to ")
 COUNTEREXAMPLE_LINES_MAX = 40
+# A split among five nodes takes 22 steps.
+SPLIT_LINES_MAX = 60
 NOT_RUN = {
     "cargo run --bin check -- run --wipe 1 --rejoin unchecked --property agreement": "spec/tests/readme.rs runs it",
     "spec/tests/browser.py --picture": "it overwrites a committed picture",
@@ -127,8 +129,9 @@ def check(step: Command, status: int, output: str) -> None:
     """Raises `Wrong` unless the command has ended as its page says."""
     if step.quoted and not is_quoted(step.quoted, output):
         raise Wrong(f"`{step.line}` does not print what the page quotes:\n{step.quoted}")
-    if any(len(found.splitlines()) > COUNTEREXAMPLE_LINES_MAX for found in COUNTEREXAMPLE.findall(output)):
-        raise Wrong(f"`{step.line}` prints a counterexample of more than {COUNTEREXAMPLE_LINES_MAX} lines")
+    lines_max = SPLIT_LINES_MAX if "splits the log" in step.quoted else COUNTEREXAMPLE_LINES_MAX
+    if any(len(found.splitlines()) > lines_max for found in COUNTEREXAMPLE.findall(output)):
+        raise Wrong(f"`{step.line}` prints a counterexample of more than {lines_max} lines")
     expected = next((status for verdict, status in STATUS_OF_VERDICT.items() if verdict in step.quoted), 0)
     if status != expected:
         raise Wrong(f"`{step.line}` ended with status {status}, and not {expected}")
