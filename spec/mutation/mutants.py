@@ -270,7 +270,7 @@ def steps(source: bytes) -> Iterator[Wrap]:
         # A step is repeated, and an argument such as an iterator can be used only once.
         is_repeatable = "impl " not in text(field(function, "parameters"))
         of_identity = owner == "Identity" and text(function).startswith("pub fn") and is_repeatable
-        if (of_identity or (owner == "Mvcc" and name in STORE_STEPS)) and receiver.endswith("self") and is_value:
+        if (of_identity or (owner == "Mvcc" and name in STORE_STEPS)) and receiver.startswith("&") and is_value:
             arguments = ", ".join(text(field(parameter, "pattern")) for parameter in parameters[1:])
             call = f"{SWITCH}::method(&*self, |this| this.{name}({arguments}))"
             keep = "*self = after;" if receiver == "&mut self" else ""
