@@ -53,7 +53,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
     },
     Guarantee {
         topic: "refinement",
-        sentence: "Each step follows the abstract protocol (TLA+, proved with Z3).",
+        sentence: "Each step follows the abstract protocol of spec/tla/.",
         property: "refines-spec",
         event: "a replica promises, votes or decides",
         supporting: &["inductive-invariant", "same-when-wide", "runs-keep-all-rules"],

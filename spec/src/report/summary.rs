@@ -21,7 +21,7 @@ const PARAGRAPH_LINES: usize = 3;
 /// The maximum number of scopes or coverage points that are listed for one kind of failure.
 const LISTED_MAX: usize = 10;
 
-const PROVED: &str = "The protocol is proved, except for copied disks and `node replace` in a pair.";
+const PROVED: &str = "The abstract protocol is proved with Z3, except for copied disks and `node replace` in a pair.";
 const NOT_PROVED: &str = "The proof does not apply: the checker's rules are no longer those that it was compared with. \
                           Change spec/proof/ to match, and run spec/proof/run.";
 

@@ -86,6 +86,15 @@ fn only_scopes_that_exercise_a_guarantee_count_for_it() {
 }
 
 #[test]
+fn nothing_is_called_proved_after_a_change_of_the_rules() {
+    let run = run(vec![scope("hole", 7, &[("refines-spec", Verdict::Holds)])], 0);
+    for rules_are_proved in [false, true] {
+        let text = summary(&run, &Context { rules_are_proved, ..Context::default() });
+        assert_eq!(text.contains("proved"), rules_are_proved, "{text}");
+    }
+}
+
+#[test]
 fn induction_and_seeded_runs_are_counted_apart() {
     let properties = [("store-as-specified", Verdict::Holds), ("refines-spec", Verdict::Holds)];
     let of = |name| ScopeReport { bounds: Scopes.bounds(name), generated_states: 50, ..scope(name, 7, &properties) };
