@@ -1,4 +1,4 @@
-//! Applies a unified diff, as `git diff` writes it. A hunk may have moved, but its lines must match.
+//! Applies a unified diff, such as `git diff`'s. A hunk may have moved, but its lines must match.
 
 use super::{Change, read_if_exists};
 use diffy::patch_set::{FileOperation, ParseOptions, PatchSet};

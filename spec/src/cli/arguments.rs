@@ -143,7 +143,7 @@ pub(super) struct CustomScopeArguments {
 pub(super) enum Command {
     /// See Paxos step by step in a browser: stories, or the states of any scope
     Explore {
-        /// The scope to walk through, or a file with a path; without one, the gallery of stories and scopes
+        /// The scope or the path file to walk through; without one, the gallery
         scope: Option<String>,
         /// Address to listen on [default: 127.0.0.1:8300, or a free port if that one is taken]
         #[arg(long, value_name = "HOST:PORT")]

@@ -106,7 +106,7 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// Fills in the bounds without which a first try would take too long, and returns a sentence on them.
+/// Fills in the bounds without which a first try would take too long, and says so in a sentence.
 fn complete(bounds: &mut Bounds, events: &Events) -> Option<&'static str> {
     if *events != Events::default() {
         return None;

@@ -1,4 +1,4 @@
-//! Finds the steps of a file in a model, whose protocol may have changed since the file was written.
+//! Finds the steps of a file in a model, whose protocol may have changed since it was saved.
 
 use super::Step;
 use crate::explorer::source::Source;

@@ -31,7 +31,7 @@ pub(crate) fn with_script<M: Specified>(scope: &ScopeOf<M>, steps: &[Step]) -> R
     Ok(scope)
 }
 
-/// Every step that can follow `now`, whatever the bounds, each also as the page's `actions` have it.
+/// Every step that can follow `now`, whatever the bounds, each also as one of the page's `actions`.
 fn possible<M: Specified>(scope: &ScopeOf<M>, now: &InitialState<M>) -> Vec<((usize, SingleStep), Value)> {
     let mut words = Vocabulary::new(scope);
     now.steps.iter().for_each(|step| words.note_state(&step.after.state));

@@ -130,7 +130,7 @@ impl Parts {
         }
     }
 
-    /// Hands over the elements of `list`. A trace has no clients, and knows no votes beyond its end.
+    /// Hands over the elements of `list`. A trace has no clients, and no votes beyond its end.
     fn elements(&self, cluster: &Cluster, list: List, add: AddElement<'_>) {
         match list {
             List::Nodes => cluster.nodes.iter().for_each(|(id, key)| {

@@ -148,7 +148,7 @@ impl Replay {
 impl<M: Specified> Replay<M> {
     /// Like [`Replay::of`], for a scope that need not be in the catalogue.
     pub fn of_scope(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Replay<M>> {
-        // A `Step` cannot express a lost disk or a node's measurements, and real nodes have majorities.
+        // A `Step` cannot express a lost disk or measurements, and real nodes have majorities.
         let loses_disk = scope.prefix.iter().any(|play| matches!(play, SetupStep::ReplaceDisk(..)));
         if loses_disk || !scope.measured.is_empty() || scope.quorums != Quorums::Majorities {
             return None;

@@ -69,7 +69,7 @@ pub(super) fn headline(step: &StoryStep) -> Option<String> {
 }
 
 /// The messages of one step, in the order in which they were sent. A message to several receivers
-/// is listed once, with all of them. Receivers at which it has no effect come last, with the reason.
+/// is listed once, with all of them. Those at which it has no effect come last, with the reason.
 fn sends(step: &StoryStep) -> Vec<String> {
     let mut labels: Vec<&str> = Vec::new();
     for (_, label, _) in &step.sends {

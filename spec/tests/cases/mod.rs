@@ -1,7 +1,7 @@
-//! Fixed cases of the model, for what the searches leave out: limits, and rules that only save work.
+//! Fixed cases of the model, for what searches leave out: limits, and rules that only save work.
 //!
-//! A case states what a rule is meant to do, and does not show that the rule is right. If you change
-//! a rule on purpose, change its cases. Mutants name these tests, and `spec/mutation/run` runs them.
+//! A case states what a rule is meant to do, and does not show that it is right. If you change
+//! it on purpose, change its cases. Mutants name these tests, and `spec/mutation/run` runs them.
 
 /// Defines a test for each entry, and lists them in `TESTS` for the table of varied fields.
 macro_rules! tests {

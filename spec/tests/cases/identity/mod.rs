@@ -1,7 +1,7 @@
 //! Checks each rule of [`paxos_consensus::identity`] in single calls, with one case on each side of
 //! each of its conditions.
 //!
-//! The scopes of `paxos_rules::scopes::identity` show that the rules together keep the guarantees. But most
+//! The scopes of identity show that the rules together keep the guarantees. But most
 //! rules back each other up, or matter only in rare situations, so those scopes miss many changes
 //! to a single rule. The cases state what each rule is meant to do. They do not show that the rule
 //! is right.

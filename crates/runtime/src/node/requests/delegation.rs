@@ -75,7 +75,7 @@ impl<M: Hosted> NodeHandle<M> {
         self.status.borrow().applied < self.delegator.leader_applied.load(Relaxed)
     }
 
-    /// Sends `command` to `leader`. Returns `None` if nothing was sent. The future returns `None` if
+    /// Sends `command` to `leader`. Returns `None` if nothing was sent. The future gives `None` if
     /// the outcome is unknown.
     pub fn forward_lease_renewal(
         &self,

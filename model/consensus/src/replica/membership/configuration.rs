@@ -8,7 +8,7 @@
 //! - [`Configuration::can_accept`]: do their votes choose a value? Such a set also confirms a
 //!   leader for a read, and keeps it in office.
 //! - [`Configuration::is_majority`]: are they more than half of the voters? Comparing digests,
-//!   quotas and fencing need two such sets to overlap, whatever the other quorums are. So do leases.
+//!   quotas and fencing need two such sets to overlap, whatever the other quorums. So do leases.
 //!
 //! Paxos is safe if every electing quorum shares a voter with every accepting one.
 

@@ -158,7 +158,7 @@ pub fn admit_in_vain(client: usize, cut: &[usize]) -> SetupStep {
     SetupStep::AdmitWithout(client, cut.to_vec()).so_that(Goal::Unanswered(client))
 }
 
-/// Node 0 leads, opens a session for `client`, and raises the feature level for it. Unless it is the
+/// Node 0 leads, opens a session for `client`, and raises the feature level. Unless it is the
 /// only one of the `members`, it drops the first attempt, and asks which levels the others support.
 pub fn raise_level(client: usize, members: usize) -> Vec<SetupStep> {
     let (mut first, mut second) = (SetupStep::Admit(client), SetupStep::Fire(0, Timer::Resend));

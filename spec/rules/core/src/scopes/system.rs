@@ -114,7 +114,7 @@ impl<M: Specified> ScopeOf<M> {
     pub fn system(&self, variation: Variation<'_>) -> Result<SystemOf<M>, Box<Broken<M>>> {
         let mut beginning = self.begin(variation.sought)?;
         let lost = self.losses.lost::<M>();
-        // Single steps leave all that they send in flight. Other scripts choose what they hold back.
+        // Single steps leave all their messages in flight. Other scripts choose what to hold back.
         if self.prefix.iter().any(|step| matches!(step, SetupStep::Single(..))) {
             beginning.network.retain(|(src, dst, message)| !lost(*src, *dst, message));
         }

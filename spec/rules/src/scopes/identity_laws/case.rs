@@ -1,4 +1,4 @@
-//! The inputs of one call of [`paxos_consensus::identity`]. The laws generate them, and the tests in
+//! The inputs of one call of [`paxos_consensus::identity`]. The laws draw them, and the tests in
 //! `spec/tests/cases/identity/` list them.
 
 use crate::scopes::probe::{applied, change_members, configuration};

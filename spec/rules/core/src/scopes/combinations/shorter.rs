@@ -21,7 +21,7 @@ pub(super) fn time_limit() -> Duration {
     Duration::from_secs(context().0.shortening_seconds.min(10))
 }
 
-/// Returns a run with fewer steps than `run` that violates the first of `violations`, or else `run`.
+/// Returns a shorter run than `run` that violates the first of `violations`, or else `run`.
 pub(super) fn shortened<M: Workload>(run: Cluster<M>, violations: Vec<Violation>) -> (Cluster<M>, Vec<Violation>) {
     let mut best = None;
     shorten(run.all_measured.len(), time_limit(), &mut |indexes| {
