@@ -88,8 +88,8 @@ fn each_crate_has_a_digest_of_its_own_and_the_verdict_names_the_one_that_changed
         let root = copy_model();
         let record = root.path().join("record.json");
         let packages = MODEL.map(|(name, directory)| (name, root.path().join(directory)));
-        let crates = paxos_digest::read_crate_sources(&packages, |_| true)
-            .and_then(|sources| paxos_digest::digests_by_crate(&sources));
+        let crates =
+            paxos_digest::read_crate_sources(&packages).and_then(|sources| paxos_digest::digests_by_crate(&sources));
         fs::write(&record, json!({"crates": crates.expect("they can be read")}).to_string())
             .expect("it can be written");
         fs::write(root.path().join("model").join(file), "fn other() {}").expect("it can be written");

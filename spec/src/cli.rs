@@ -31,10 +31,10 @@ mod replay;
 pub(crate) mod runs;
 pub(crate) mod subject;
 
+pub use crate::rules::bounds::{Ballots, Bounds, Crashes, TimerNames};
 pub use arguments::SUBCOMMANDS;
 pub use catalogue::{Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions, Site, Step};
 pub use events::{Events, Rejoin};
-pub use paxos_rules::bounds::{Ballots, Bounds, Crashes, TimerNames};
 
 use crate::report::method::describe_default_run;
 use arguments::{Arguments, Command};

@@ -1,6 +1,5 @@
-//! The tools of the model check: the command line, reports, the Explorer, trace replay and the
-//! mutant runner. The properties and scopes that they check are defined in the crate
-//! [`paxos_rules`], which is re-exported here.
+//! The model check: its scopes, command line and reports, the Explorer, trace replay and the mutant
+//! runner. The properties and the scopes are in [`rules`].
 //!
 //! `cargo run --bin check` visits the scopes of the key-value store. To check the replicas of a
 //! state machine of your own, name some of its commands and queries:
@@ -34,12 +33,13 @@ mod question;
 pub mod record;
 pub mod replay;
 pub mod report;
+pub mod rules;
 pub mod scopes;
 
 /// The model checker, which knows nothing of this protocol.
 pub use paxos_engine as engine;
-pub use paxos_rules::{display, properties, refinement};
 pub use properties::specified::Checkable;
+pub use rules::{display, properties, refinement};
 pub use scopes::laws::broken_law;
 
 /// Runs the `check` command line for your own state machine, with the arguments of this process.

@@ -14,17 +14,17 @@
 //! rules and `paxos-agreement`. The other covers the model alone. Comments and layout count in
 //! neither. The record also names the checker's compiler, but another one does not make it stale.
 //!
-//! The tools in this crate are in neither digest: they start a search and show its result, and
-//! `paxos-rules` decides whether it has passed.
+//! Of this crate, only `rules` is in a digest. The other modules start a search and show its
+//! result.
 
 pub(crate) mod built;
 pub(crate) mod proved;
 
 use crate::report::method::{count_by_method, method_of_built_in};
 use crate::report::{ScopeReport, files};
+use crate::rules::collections::collect;
 use paxos_digest::protocol::ScopesByMethod;
 use paxos_digest::{MODEL, Package, SourcesByCrate};
-use paxos_rules::collections::collect;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +39,7 @@ const CHECK: [Package; 4] = [
     ("paxos-agreement", "spec/agreement"),
     ("paxos-engine", "spec/engine"),
     ("paxos-rules", "spec/rules"),
-    ("paxos-rules-core", "spec/rules/core"),
+    ("paxos-spec", "spec"),
 ];
 const PACKAGES: [Package; 8] = [MODEL[0], MODEL[1], MODEL[2], MODEL[3], CHECK[0], CHECK[1], CHECK[2], CHECK[3]];
 
@@ -77,18 +77,10 @@ pub struct Record {
     /// The counts of those larger scopes that have passed since their code changed. The larger
     /// scopes run only by name or with `--full`.
     pub larger: Vec<RecordedScope>,
-}
-
-/// A record as it is stored. [`Record`] is released, so it can't gain a field.
-#[derive(Serialize, Deserialize)]
-struct StoredRecord {
-    #[serde(flatten)]
-    record: Record,
     /// The names of all larger scopes, passed or not; `None` if the writer didn't know them.
     #[serde(skip_serializing_if = "Option::is_none")]
     all_larger: Option<Vec<String>>,
     /// The digest of each crate of the model, so that a node can say which one was not checked.
-    #[serde(default)]
     crates: BTreeMap<String, String>,
 }
 
@@ -97,7 +89,7 @@ struct StoredRecord {
 #[derive(Serialize)]
 struct RecordWithCounts<'a> {
     #[serde(flatten)]
-    stored: &'a StoredRecord,
+    record: &'a Record,
     inductive: usize,
     seeded: usize,
 }
@@ -153,7 +145,10 @@ fn sources(root: &Path) -> Result<SourcesByCrate, String> {
     if !root.join(MODEL[0].1).exists() {
         return Err(format!("the sources that this binary was built from are not in {}", root.display()));
     }
-    paxos_digest::read_crate_sources(&PACKAGES.map(|(name, directory)| (name, root.join(directory))), |_| true)
+    let mut sources =
+        paxos_digest::read_crate_sources(&PACKAGES.map(|(name, directory)| (name, root.join(directory))))?;
+    sources.entry("paxos-spec".into()).or_default().retain(|path, _| path.starts_with("src/rules/"));
+    Ok(sources)
 }
 
 /// Writes the record after the default `scopes` have passed.
@@ -182,11 +177,11 @@ pub(crate) fn write_with_names(
     all_larger: Option<Vec<String>>,
 ) -> Result<(), String> {
     // An old record that cannot be read is replaced.
-    let old = read(root).ok().flatten().filter(|old| differences(&old.record.fingerprint, &fingerprint).is_empty());
-    let (mut kept, old_names) = old.map(|old| (old.record.larger, old.all_larger)).unwrap_or_default();
+    let old = read(root).ok().flatten().filter(|old| differences(&old.fingerprint, &fingerprint).is_empty());
+    let (mut kept, old_names) = old.map(|old| (old.larger, old.all_larger)).unwrap_or_default();
     kept.retain(|scope| all_larger.as_ref().is_none_or(|all| all.contains(&scope.name)));
-    let record = Record { fingerprint, scopes: counts(scopes), larger: larger.map_or(kept, counts) };
-    store(root, &StoredRecord { record, all_larger: all_larger.or(old_names), crates })
+    let larger = larger.map_or(kept, counts);
+    store(root, &Record { fingerprint, scopes: counts(scopes), larger, all_larger: all_larger.or(old_names), crates })
 }
 
 /// Adds the `larger` scopes to the record, after they and the default `scopes` have passed. Changes
@@ -199,8 +194,7 @@ pub(crate) fn add(
     larger: &[ScopeReport],
     all_larger: Vec<String>,
 ) -> Result<(), String> {
-    let Some(mut stored) = read(root)? else { return Ok(()) };
-    let record = &mut stored.record;
+    let Some(mut record) = read(root)? else { return Ok(()) };
     let is_recorded = |scope: &ScopeReport| record.larger.iter().any(|recorded| recorded.name == scope.name);
     let (known, new): (Vec<_>, Vec<_>) = larger.iter().cloned().partition(is_recorded);
     if verify(root, fingerprint, scopes, Some(&known), false)? != Status::Matches {
@@ -209,13 +203,13 @@ pub(crate) fn add(
     record.larger.extend(counts(&new));
     // Sort, so that the file does not depend on the order in which the scopes passed.
     record.larger.sort_by_key(|scope| all_larger.iter().position(|name| *name == scope.name));
-    store(root, &StoredRecord { all_larger: Some(all_larger), ..stored })
+    store(root, &Record { all_larger: Some(all_larger), ..record })
 }
 
-fn store(root: &Path, stored: &StoredRecord) -> Result<(), String> {
-    let scopes = stored.record.scopes.iter().chain(&stored.record.larger);
+fn store(root: &Path, record: &Record) -> Result<(), String> {
+    let scopes = record.scopes.iter().chain(&record.larger);
     let ScopesByMethod { inductive, seeded, .. } = count_by_method(scopes.map(|scope| method_of_built_in(&scope.name)));
-    let text = serde_json::to_string_pretty(&RecordWithCounts { stored, inductive, seeded })
+    let text = serde_json::to_string_pretty(&RecordWithCounts { record, inductive, seeded })
         .map_err(|error| format!("cannot encode {FILE}: {error}"))?;
     files::write(&root.join(FILE), &(text + "\n"))
 }
@@ -224,7 +218,7 @@ fn store(root: &Path, stored: &StoredRecord) -> Result<(), String> {
 pub fn status(root: &Path, fingerprint: &Fingerprint) -> Result<Status, String> {
     Ok(match read(root)? {
         None => Status::Missing,
-        Some(StoredRecord { record, .. }) => status_from_differences(differences(&record.fingerprint, fingerprint)),
+        Some(record) => status_from_differences(differences(&record.fingerprint, fingerprint)),
     })
 }
 
@@ -239,7 +233,7 @@ pub fn verify(
     larger: Option<&[ScopeReport]>,
     whole: bool,
 ) -> Result<Status, String> {
-    let Some(StoredRecord { record, .. }) = read(root)? else {
+    let Some(record) = read(root)? else {
         return Ok(Status::Missing);
     };
     let mut what = differences(&record.fingerprint, fingerprint);
@@ -283,12 +277,12 @@ fn counts(scopes: &[ScopeReport]) -> Vec<RecordedScope> {
 /// Returns the recorded number of transitions of each scope, even if the sources have changed
 /// since. The result is empty if the record cannot be read.
 pub(crate) fn transitions(root: &Path) -> BTreeMap<String, u64> {
-    let records = read(root).ok().flatten().into_iter().map(|stored| stored.record);
+    let records = read(root).ok().flatten().into_iter();
     let scopes = records.flat_map(|record| record.scopes.into_iter().chain(record.larger));
     scopes.map(|scope| (scope.name, scope.generated_states)).collect()
 }
 
-fn read(root: &Path) -> Result<Option<StoredRecord>, String> {
+fn read(root: &Path) -> Result<Option<Record>, String> {
     match fs::read_to_string(root.join(FILE)) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(format!("cannot read {FILE}: {error}")),

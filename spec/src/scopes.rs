@@ -1,9 +1,9 @@
 //! Scopes: bounded systems of replicas and clients that are small enough to visit every state.
 //!
-//! This module only re-exports. [`paxos_rules::scopes`] defines and searches the scopes; the
+//! This module only re-exports. [`crate::rules::scopes`] defines and searches the scopes; the
 //! modules below add the tools that work on them.
 
-pub use paxos_rules::scopes::{
+pub use crate::rules::scopes::{
     Losses, Scope, ScopeOf, SystemOf, Timers, Variation, anywhere, arrives_once, catalogue, comparisons, display,
     explanation, laws, machine, oracle, prefix, standalone, witness,
 };
@@ -26,5 +26,5 @@ pub mod run {
 /// The steps of a path through a scope, in words and as a sequence diagram.
 pub mod story {
     pub use crate::explorer::svg;
-    pub use paxos_rules::scopes::story::{played, steps, why};
+    pub use crate::rules::scopes::story::{played, steps, why};
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 const MODEL: [&str; 3] = ["model/consensus/src", "model/storage/src", "model/store/src"];
 const NODES: [&str; 3] = ["src", "crates/runtime/src", "crates/embed/src"];
 const CASES: &str = "spec/tests/cases";
-const SCOPES: [&str; 3] = ["spec/rules/src", "spec/rules/core/src", CASES];
+const SCOPES: [&str; 3] = ["spec/src/rules", "spec/rules/src", CASES];
 
 /// The parts of the model that no default scope runs: see `spec/mutation/survivors.txt`.
 const ONLY_TESTED: [&str; 3] =

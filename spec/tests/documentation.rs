@@ -132,11 +132,11 @@ fn every_property_has_its_row_and_every_row_its_property() {
 
 /// Returns the scopes that a cell in the third column of the table of guarantees describes.
 fn scopes_of(checked_in: &str) -> BTreeSet<String> {
-    let those = |which: &dyn Fn(&paxos_rules::scopes::Scope) -> bool| {
+    let those = |which: &dyn Fn(&paxos_spec::rules::scopes::Scope) -> bool| {
         set(catalogue::scopes().iter().filter(|s| which(s)).map(|s| s.name))
     };
     let first = checked_in.split([',', ':', ';']).next().unwrap_or_default();
-    let of_store = paxos_rules::store::messages::scopes();
+    let of_store = paxos_spec::rules::store::messages::scopes();
     let with_store = |names: BTreeSet<String>, which: &dyn Fn(u64) -> bool| {
         &names | &set(of_store.iter().filter(|scope| which(scope.options.snapshot_every)).map(|scope| scope.name))
     };
@@ -147,13 +147,15 @@ fn scopes_of(checked_in: &str) -> BTreeSet<String> {
         "scopes with snapshots" => with_store(those(&|scope| scope.options.snapshot_every > 0), &|every| every > 0),
         "scopes in which members change" => those(&|scope| scope.step_checker().names_members),
         "scopes with stores for a new cluster" => those(&|scope| scope.bounds().contains("a new store at")),
-        "scopes of identity" => set(paxos_rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
-        "scopes of replacement" => set(paxos_rules::scopes::identity::replacement::scopes().iter().map(|it| it.name)),
+        "scopes of identity" => set(paxos_spec::rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
+        "scopes of replacement" => {
+            set(paxos_spec::rules::scopes::identity::replacement::scopes().iter().map(|it| it.name))
+        }
         "scopes of storage" => {
             let is_of_journal = |name: &str| !["-cases", "-operator-", "-plan-"].iter().any(|part| name.contains(part));
             set(scope_names().into_iter().filter(|name| name.starts_with("storage-") && is_of_journal(name)))
         }
-        "scopes of level 2" => set(paxos_rules::scopes::level_2::scopes().iter().map(|scope| scope.name)),
+        "scopes of level 2" => set(paxos_spec::rules::scopes::level_2::scopes().iter().map(|scope| scope.name)),
         "scopes with a script" => with_store(those(&|scope| !scope.prefix.is_empty()), &|_| true),
         "scopes whose bounds say so" => those(&|scope| scope.bounds().contains("progress checked")),
         "scopes whose bounds name recovery" => those(&|scope| scope.bounds().contains("recovery checked")),
@@ -202,8 +204,7 @@ fn every_rule_of_a_replay_has_its_row() {
 
 #[test]
 fn every_name_in_backquotes_exists() {
-    let crates =
-        "agreement client consensus digest embed harness rules rules-core runtime simulation spec storage store tests";
+    let crates = "agreement client consensus digest embed harness rules runtime simulation spec storage store tests";
     let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
     let programs = set(["docker-compose", "paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
     // `paxos-model` is a package whose removal the changelog records.

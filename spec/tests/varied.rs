@@ -8,7 +8,7 @@ mod values;
 
 use crate::cases;
 use crate::documentation::{read, root};
-use paxos_rules::scopes::{fields, standalone};
+use paxos_spec::rules::scopes::{fields, standalone};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::path::Path;

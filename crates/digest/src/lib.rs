@@ -14,7 +14,7 @@ pub use source_snapshot::FileContentsByPath;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// A package: its name, and its directory below the workspace.
@@ -42,27 +42,12 @@ pub fn compiler(rustc: Option<OsString>) -> Result<String, String> {
     Ok(text.lines().collect::<Vec<_>>().join("; "))
 }
 
-/// Returns a SHA-256 digest, in hexadecimal, of `packages` in the workspace at `root`. Source files
-/// whose paths begin with an entry of `left_out` are skipped. `_compiler` has no effect. An error
-/// is a one-line message.
-pub fn digest(root: &Path, packages: &[Package], left_out: &[&str], _compiler: &str) -> Result<String, String> {
-    let packages: Vec<_> = packages.iter().map(|(name, directory)| (*name, root.join(directory))).collect();
-    let left_out: Vec<_> = left_out.iter().map(|prefix| root.join(prefix).display().to_string()).collect();
-    let is_included = |path: &Path| !left_out.iter().any(|prefix| path.to_string_lossy().starts_with(prefix));
-    Ok(sha256_of_named_parts(&digests_by_crate(&read_crate_sources(&packages, is_included)?)?))
-}
-
-/// Reads the source files of `packages`, given by name and directory. Skips the files for which
-/// `is_included` returns false.
-pub fn read_crate_sources(
-    packages: &[(&str, PathBuf)],
-    is_included: impl Fn(&Path) -> bool,
-) -> Result<SourcesByCrate, String> {
+/// Reads the source files of `packages`, given by name and directory.
+pub fn read_crate_sources(packages: &[(&str, PathBuf)]) -> Result<SourcesByCrate, String> {
     let read = |(name, directory): &(&str, PathBuf)| {
         let mut files = FileContentsByPath::new();
         source_snapshot::read(&directory.join("src"), "src/", &mut files)
             .map_err(|error| format!("cannot read the sources of {name}: {error}"))?;
-        files.retain(|path, _| is_included(&directory.join(path)));
         Ok(((*name).to_owned(), files))
     };
     packages.iter().map(read).collect()

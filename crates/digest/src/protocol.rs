@@ -89,7 +89,7 @@ pub fn watched_packages() -> [(&'static str, PathBuf); 4] {
 /// reported as unchecked. A compiler that differs from the recorded one is mentioned in the
 /// verdict, but does not make the protocol unchecked.
 pub fn verdict_on(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString>) -> BuildVerdict {
-    let crates = match read_crate_sources(packages, |_| true).and_then(|sources| digests_by_crate(&sources)) {
+    let crates = match read_crate_sources(packages).and_then(|sources| digests_by_crate(&sources)) {
         Ok(crates) => crates,
         Err(why) => {
             let verdict = format!("NOT checked as far as this binary can tell: {}", why.replace('\n', " "));
@@ -145,5 +145,5 @@ fn compiler_version_and_host(compiler: &str) -> String {
 /// implement the protocol. The parameter `_compiler` is ignored. On failure, returns a one-line
 /// message.
 pub fn protocol(packages: &[(&str, PathBuf)], _compiler: &str) -> Result<String, String> {
-    Ok(sha256_of_named_parts(&digests_by_crate(&read_crate_sources(packages, |_| true)?)?))
+    Ok(sha256_of_named_parts(&digests_by_crate(&read_crate_sources(packages)?)?))
 }

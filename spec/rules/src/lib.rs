@@ -1,26 +1,28 @@
-//! The rules that the replica must keep, the scopes in which they are checked, and the verdict.
+//! The part of the check in which its time is spent: the properties, the systems that are searched,
+//! and the verdict.
 //!
-//! This crate has the lists of scopes. They are large but run only briefly, so the
-//! crate is not optimised. It re-exports the properties and the searches from `paxos-rules-core`,
-//! in `core/`, whose modules have the same names.
+//! This crate is optimised, and takes half the time of a first build. Code that runs only briefly
+//! belongs in `spec/src/rules/`, and tests in `spec/tests/rules/`.
 //!
-//! Together with the model, the engine and `paxos-agreement`, these two crates decide whether a
-//! check passes, and `spec/record.json` covers all of them. The command line, reports, the
-//! Explorer, trace replay and mutants are in `paxos-spec`.
-//!
-//! The folder `store` has the scopes and properties of the store that nodes run, and `storage`
-//! those of the disk. All other files are about consensus, and use only the small state machine
-//! `Kv`.
+//! The crates that depend on this one are not optimised. A generic function that they call could be
+//! compiled again in the calling crate, and run slowly. Large generic functions are therefore
+//! `#[inline(never)]`, which makes rustc reuse the code compiled for this crate.
 
+#![allow(missing_docs, reason = "only the check uses most items; comments stand where a name does not say it all")]
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "only the check and its tests use most items")]
 
-pub mod coverage;
+pub mod bounds;
+pub mod collections;
+pub mod display;
+mod messages;
+pub mod properties;
+pub mod recorded;
+pub mod refinement;
 pub mod scopes;
+pub mod storage;
 pub mod store;
+pub mod verdict;
 
-pub use paxos_rules_core::{actor_model, collections, ensure, same, storage};
-#[doc(inline)]
-pub use paxos_rules_core::{bounds, display, properties, recorded, refinement, verdict};
-
+// With this dependency, the scopes here reuse the replica that was compiled for `agreement`.
+pub use paxos_agreement::actor_model;
 use paxos_engine as engine;

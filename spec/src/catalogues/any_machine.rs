@@ -6,7 +6,7 @@ use super::own::{self, CustomScope};
 use super::single::Single;
 use crate::cli::{Bounds, Catalogue, Events};
 use crate::properties::specified::Checkable;
-use paxos_rules::scopes::{for_machine, laws};
+use crate::rules::scopes::{for_machine, laws};
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
 

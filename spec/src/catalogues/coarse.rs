@@ -8,7 +8,7 @@ use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::stepwise;
 use crate::report::progress::Observer;
 use crate::report::{Counterexample, OWN};
-use paxos_rules::scopes::coarse::CoarseScope;
+use crate::rules::scopes::coarse::CoarseScope;
 use std::path::Path;
 use std::time::Duration;
 

@@ -114,6 +114,6 @@ impl<C: Collection> Catalogue for C {
     }
 
     fn marks(&self) -> Vec<(String, String, bool)> {
-        if Self::IS_KEY_VALUE_STORE { paxos_rules::coverage::of_scopes() } else { Vec::new() }
+        if Self::IS_KEY_VALUE_STORE { crate::rules::coverage::of_scopes() } else { Vec::new() }
     }
 }

@@ -6,9 +6,9 @@ use super::single::Single;
 use crate::cli::{Bounds, Catalogue, Events};
 use crate::explorer::original::ORIGINALS;
 use crate::gallery::story_scopes;
-use paxos_rules::scopes::run::compiled;
-use paxos_rules::scopes::{catalogue, identity, level_2, standalone};
-use paxos_rules::store::messages;
+use crate::rules::scopes::run::compiled;
+use crate::rules::scopes::{catalogue, identity, level_2, standalone};
+use crate::rules::store::messages;
 
 /// The catalogue of all scopes of the key-value store, and of those of the Go original.
 #[derive(Clone, Copy, Debug, Default)]

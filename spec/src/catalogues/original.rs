@@ -9,7 +9,7 @@ use crate::explorer::stepwise;
 use crate::original::AGREEMENT;
 use crate::report::progress::Observer;
 use crate::report::{Counterexample, PropertyReport, Verdict};
-use paxos_rules::scopes::standalone::Found;
+use crate::rules::scopes::standalone::Found;
 use std::path::Path;
 
 impl Catalogue for Original {

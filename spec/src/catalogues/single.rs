@@ -7,11 +7,11 @@ use crate::path_file::{Step, with_script};
 use crate::report::Counterexample;
 use crate::report::progress::Observer;
 use crate::report::violations::Violation;
-use paxos_rules::properties::specified::Specified;
-use paxos_rules::scopes::prefix::BEGINNING;
-use paxos_rules::scopes::run::Search;
-use paxos_rules::scopes::standalone::StandaloneScope;
-use paxos_rules::scopes::{Losses, ScopeOf};
+use crate::rules::properties::specified::Specified;
+use crate::rules::scopes::prefix::BEGINNING;
+use crate::rules::scopes::run::Search;
+use crate::rules::scopes::standalone::StandaloneScope;
+use crate::rules::scopes::{Losses, ScopeOf};
 use std::path::Path;
 use std::time::Duration;
 
@@ -131,12 +131,12 @@ impl Catalogue for StandaloneScope {
 #[cfg(test)]
 mod tests {
     use crate::cli::{Catalogue, SimulateOptions};
-    use paxos_rules::scopes::standalone::{Found, StandaloneScope};
+    use crate::rules::scopes::standalone::{Found, StandaloneScope};
 
     #[test]
     fn a_scope_without_a_model_runs_in_full_when_simulated_and_cannot_be_explored() {
         let alone = StandaloneScope {
-            method: paxos_rules::scopes::standalone::Method::SingleSteps,
+            method: crate::rules::scopes::standalone::Method::SingleSteps,
             name: "toy",
             description: "",
             bounds: "",
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_search_that_was_stopped_has_not_passed() {
-        let (report, _) = paxos_rules::scopes::machine::SCOPE.run_within(std::time::Duration::ZERO);
+        let (report, _) = crate::rules::scopes::machine::SCOPE.run_within(std::time::Duration::ZERO);
         assert!(!report.exhausted && report.properties[0].verdict == crate::report::Verdict::Incomplete);
     }
 }

@@ -7,6 +7,7 @@ use super::console::Console;
 use super::nearest::unknown_name_error;
 use super::runs::{Task, Until, run_all};
 use super::{harm, paths, relevance};
+use crate::rules::verdict::{Conclusion, conclude, coverage};
 use crate::{
     engine,
     record::{self, Status, built},
@@ -17,7 +18,6 @@ use crate::{
         violations::{self, Violation},
     },
 };
-use paxos_rules::verdict::{Conclusion, conclude, coverage};
 use std::cmp::Reverse;
 use std::path::Path;
 use std::time::Duration;
@@ -310,7 +310,7 @@ pub(crate) fn find<'a>(scopes: &'a [ScopeInfo], name: &str) -> Result<&'a ScopeI
 }
 
 fn list_as_json(catalogue: &dyn Catalogue, scopes: &[&ScopeInfo]) -> String {
-    let of_store = if catalogue.is_recorded() { paxos_rules::store::scope_names() } else { Vec::new() };
+    let of_store = if catalogue.is_recorded() { crate::rules::store::scope_names() } else { Vec::new() };
     let entry = |ScopeInfo { name, description, default, .. }: &ScopeInfo| {
         let bounds = catalogue.bounds(name);
         let store = of_store.contains(&name.as_str());

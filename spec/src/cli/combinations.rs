@@ -5,7 +5,7 @@ use super::console::Console;
 use super::runs::in_parallel;
 use crate::engine;
 use crate::report::{Counterexample, files, story::story, table};
-use paxos_rules::scopes::combinations::{COMBINATIONS, Walked, walk, witnesses};
+use crate::rules::scopes::combinations::{COMBINATIONS, Walked, walk, witnesses};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;

@@ -4,11 +4,11 @@
 use super::stepwise::{self, BEYOND_THE_BOUNDS, Choice, NO_EFFECT, Stepwise};
 use crate::engine::{NO_PANIC, now};
 use crate::report::{Counterexample, StepKind, StoryStep};
-use paxos_rules::scopes::coarse::{Coarse, CoarseScope, caught};
-use paxos_rules::scopes::display::{Fields, changes};
-use paxos_rules::scopes::explanation::sentence;
-use paxos_rules::scopes::identity::Findings;
-use paxos_rules::scopes::run::RunOptions;
+use crate::rules::scopes::coarse::{Coarse, CoarseScope, caught};
+use crate::rules::scopes::display::{Fields, changes};
+use crate::rules::scopes::explanation::sentence;
+use crate::rules::scopes::identity::Findings;
+use crate::rules::scopes::run::RunOptions;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

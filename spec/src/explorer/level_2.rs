@@ -3,10 +3,10 @@
 
 use super::coarse::{DescribeWorld, TakenStep};
 use crate::display::listed;
+use crate::rules::collections::collect;
+use crate::rules::scopes::identity::Event;
+use crate::rules::scopes::level_2::{Action, HostConfig, Level2Scope, World};
 use paxos_consensus::replica::Role;
-use paxos_rules::collections::collect;
-use paxos_rules::scopes::identity::Event;
-use paxos_rules::scopes::level_2::{Action, HostConfig, Level2Scope, World};
 use paxos_store::KeyRange;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -157,9 +157,9 @@ pub(super) fn event(witness: Witness) -> &'static str {
 mod tests {
     use super::meaning;
     use crate::cli::Catalogue;
+    use crate::rules::scopes::{identity, level_2, run::compiled};
     use crate::scopes::run::Scopes;
     use crate::scopes::{catalogue, standalone};
-    use paxos_rules::scopes::{identity, level_2, run::compiled};
     use std::collections::BTreeSet;
 
     #[test]

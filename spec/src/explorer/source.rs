@@ -2,7 +2,7 @@
 
 use crate::engine::Limits;
 use crate::question::Sought;
-use paxos_rules::scopes::space::Ui;
+use crate::rules::scopes::space::Ui;
 use serde_json::Value;
 
 /// The states of a model, as the page asks for them.

@@ -10,7 +10,7 @@
 use super::server::{Answer, HTML, connect_while};
 use super::source::{Questions, Source};
 use crate::engine::now;
-use paxos_rules::scopes::space::Ui;
+use crate::rules::scopes::space::Ui;
 use serde_json::{Value, json};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

@@ -3,8 +3,8 @@
 use crate::catalogues::kv::Scopes;
 use crate::cli::{Catalogue, RunOptions};
 use crate::report::{Counterexample, StepKind, files, method::method_of};
-use paxos_rules::scopes::identity::{self, Action, IdentityScope};
-use paxos_rules::scopes::standalone;
+use crate::rules::scopes::identity::{self, Action, IdentityScope};
+use crate::rules::scopes::standalone;
 use serde_json::Value;
 
 fn moments(data: &Value) -> &[Value] {

@@ -15,13 +15,13 @@ use crate::explorer::source::{Questions, Source};
 use crate::properties::audit::AuditOf;
 use crate::properties::participants::{Msg, Participant};
 use crate::properties::progress::{self, Frozen, Links, Memo};
+use crate::rules::collections::collect;
 use crate::scopes::oracle::Oracle;
 use crate::scopes::{Scope, SystemOf};
 use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::message::Message;
 use paxos_consensus::replica::{Role, State, Timer};
 use paxos_consensus::trace::Input;
-use paxos_rules::collections::collect;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

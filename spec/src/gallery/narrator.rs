@@ -9,6 +9,8 @@ use crate::explorer::vocabulary::Vocabulary;
 use crate::properties::audit::{AuditOf, EntryOf, Tagged};
 use crate::properties::participants::{MsgOf, ParticipantStateOf};
 use crate::properties::specified::Specified;
+use crate::rules::collections::collect;
+use crate::rules::scopes::explanation::sentence;
 use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::client_requests::ReadStage;
 use paxos_consensus::replica::configuration::Configurations;
@@ -17,8 +19,6 @@ use paxos_consensus::replica::message::{
 };
 use paxos_consensus::replica::{Role, State, Timer};
 use paxos_consensus::trace::Input;
-use paxos_rules::collections::collect;
-use paxos_rules::scopes::explanation::sentence;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -211,7 +211,7 @@ fn the_gallery_counts_the_scopes_of_the_check() {
 #[test]
 fn every_search_has_a_page_of_stateright() {
     let index = GALLERY.index(Layout::Served);
-    for scope in paxos_rules::scopes::standalone::all() {
+    for scope in crate::rules::scopes::standalone::all() {
         assert!(!index.contains(&format!("\"scope/{}/\"", scope.name)) || scope.ui().is_some(), "{}", scope.name);
     }
     for name in ["actor-model", "step-down", "disk-copied", "store-barriers", "original-tie"] {

@@ -3,11 +3,11 @@
 
 use super::patch;
 use crate::cli::{catalogue::Catalogue, console::Console, nearest::unknown_name_error};
+use crate::rules::collections::collect;
 use mutant_patch::{
     Change,
     table::{self, Entry},
 };
-use paxos_rules::collections::collect;
 use std::{
     collections::BTreeSet,
     fs,

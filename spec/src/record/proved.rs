@@ -8,7 +8,7 @@ use super::built::FILES;
 use paxos_digest::SourcesByCrate;
 
 /// The abstract protocol with its invariant, and the rules that tie a replica's steps to them.
-const DIRECTORIES: [&str; 2] = ["spec/rules/core/src/refinement/", "spec/rules/core/src/properties/refines/"];
+const DIRECTORIES: [&str; 2] = ["spec/rules/src/refinement/", "spec/rules/src/properties/refines/"];
 
 /// The digest of those sources, as this checker was built from them. Comments and layout do not
 /// count.

@@ -1,6 +1,6 @@
 //! Tests which changes affect the digests, and how the record is written and verified.
 
-use super::{FILE, PACKAGES, Status, built, fingerprint, status, verify, write};
+use super::{FILE, Status, built, fingerprint, status, verify, write};
 use crate::cli::tests::put;
 use crate::report::samples;
 use std::{fs, path::Path};
@@ -9,13 +9,13 @@ fn workspace() -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
     put(root.path(), "model/storage/src/lib.rs", "fn journal() {}");
     put(root.path(), "model/store/src/range.rs", "fn range() { fail(\"no such key\") }");
-    put(root.path(), "spec/rules/core/src/store/mod.rs", "fn leases() {}");
+    put(root.path(), "spec/rules/src/store/mod.rs", "fn leases() {}");
     put(root.path(), "model/consensus/src/replica/paxos/acceptor.rs", "/// Votes.\nfn acceptor() {} // comment");
     put(root.path(), "model/consensus/src/replica/notes.txt", "// notes");
     put(root.path(), "crates/step/src/lib.rs", "fn step() {}");
     put(root.path(), "spec/agreement/src/lib.rs", "fn agreement() {}");
     put(root.path(), "spec/engine/src/lib.rs", "fn engine() {}");
-    put(root.path(), "spec/rules/src/scopes/mod.rs", "const SCOPES: &str = \"// scopes\";");
+    put(root.path(), "spec/src/rules/scopes/mod.rs", "const SCOPES: &str = \"// scopes\";");
     put(root.path(), "spec/src/report/table.rs", "fn table() {}");
     root
 }
@@ -30,10 +30,10 @@ fn only_the_code_of_the_model_and_of_its_check_changes_the_digests() {
         ("model/store/src/new.rs", "", true, true),
         ("model/storage/src/lib.rs", "", true, true),
         ("crates/step/src/lib.rs", "", true, true),
-        ("spec/rules/core/src/store/mod.rs", "", true, false),
+        ("spec/rules/src/store/mod.rs", "", true, false),
         ("spec/agreement/src/lib.rs", "", true, false),
         ("spec/engine/src/lib.rs", "", true, false),
-        ("spec/rules/src/scopes/mod.rs", "const SCOPES: &str = \"// other\";", true, false),
+        ("spec/src/rules/scopes/mod.rs", "const SCOPES: &str = \"// other\";", true, false),
         ("model/consensus/src/replica/paxos/acceptor.rs", "/// Casts a vote.\nfn acceptor() {}", false, false),
         ("model/storage/src/.lib.rs.swp", "", false, false),
         ("spec/src/report/table.rs", "", false, false),
@@ -44,7 +44,6 @@ fn only_the_code_of_the_model_and_of_its_check_changes_the_digests() {
         put(root.path(), file, text);
         let now = fingerprint(root.path()).unwrap();
         assert_eq!((now.digest != first.digest, now.protocol != first.protocol), (in_digest, in_protocol), "{file}");
-        assert_eq!(paxos_digest::digest(root.path(), &PACKAGES, &[], "any"), Ok(now.digest));
     }
     let root = workspace();
     fs::rename(root.path().join("model/storage/src/lib.rs"), root.path().join("model/storage/src/moved.rs")).unwrap();

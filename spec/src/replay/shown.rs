@@ -3,6 +3,7 @@
 use super::time::time_of_day;
 use crate::properties::participants::Stored;
 use crate::report::StoryStep;
+use crate::rules::scopes::story::StepDescription;
 use crate::scopes::display::{self, Fields};
 use imbl::ordmap::DiffItem;
 use paxos_consensus::kv::{Entry, Kv, StoreKey, Versioned};
@@ -13,7 +14,6 @@ use paxos_consensus::replica::executor::{Executor, Session};
 use paxos_consensus::replica::message::{MessageOf, SessionId};
 use paxos_consensus::replica::{State, Timer};
 use paxos_consensus::trace::Input;
-use paxos_rules::scopes::story::StepDescription;
 use paxos_store::Mvcc;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -6,7 +6,7 @@
 
 use super::story::{COLUMNS, headline, story};
 use super::{Counterexample, StepKind, StoryStep};
-use paxos_rules::verdict::Sent;
+use crate::rules::verdict::Sent;
 
 /// The maximum length of a counterexample. With the file names and the verdict, the output then has
 /// 40 lines.

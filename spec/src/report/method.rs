@@ -4,9 +4,9 @@
 
 use super::ScopeReport;
 use crate::cli::{Catalogue, ScopeInfo};
+pub(crate) use crate::rules::scopes::standalone::Method;
+use crate::rules::scopes::{identity, level_2, standalone};
 use paxos_digest::protocol::ScopesByMethod;
-pub(crate) use paxos_rules::scopes::standalone::Method;
-use paxos_rules::scopes::{identity, level_2, standalone};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 

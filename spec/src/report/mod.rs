@@ -2,7 +2,7 @@
 //!
 //! The verdict, the table, the text and diagram of a counterexample, and the JSON are all built
 //! from the same values, so they cannot disagree. This module checks nothing:
-//! [`paxos_rules::verdict`] has the result of each scope, and decides whether a run has passed.
+//! [`crate::rules::verdict`] has the result of each scope, and decides whether a run has passed.
 
 pub(crate) mod bar;
 pub(crate) mod exact_steps;
@@ -18,8 +18,8 @@ pub mod svg;
 pub mod table;
 pub mod violations;
 
-pub use paxos_rules::bounds::OWN;
-pub use paxos_rules::verdict::{
+pub use crate::rules::bounds::OWN;
+pub use crate::rules::verdict::{
     Counterexample, CoverageReport, PropertyReport, ScopeReport, StepKind, StoryStep, UnreachedCoveragePoint, Verdict,
     collision_odds,
 };

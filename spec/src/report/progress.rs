@@ -1,7 +1,7 @@
 //! Shows the progress of a scope on standard error. On a terminal, one line is rewritten in place.
 //! Otherwise a new line is printed every 10 seconds.
 
-pub use paxos_rules::scopes::run::Progress;
+pub use crate::rules::scopes::run::Progress;
 
 use super::table::{duration, thousands};
 use indicatif::{ProgressBar, ProgressStyle};

@@ -59,7 +59,7 @@ fn bound(bounds: &str, what: &str) -> Option<u64> {
 mod tests {
     use super::{bound, is_scripted, largest_unscripted, loses_messages};
     use crate::report::{ScopeReport, samples};
-    use paxos_rules::scopes::{Losses, catalogue, standalone};
+    use crate::rules::scopes::{Losses, catalogue, standalone};
 
     fn with(bounds: &str) -> ScopeReport {
         ScopeReport { bounds: bounds.into(), ..samples::report("any") }

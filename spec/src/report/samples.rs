@@ -1,7 +1,7 @@
 //! A report and a counterexample for the unit tests of the texts that are made of them.
 
 use super::{Counterexample, PropertyReport, RunReport, ScopeReport, StepKind, StoryStep, Totals, Verdict};
-use paxos_rules::scopes::standalone::Found;
+use crate::rules::scopes::standalone::Found;
 
 /// The report of an exhausted scope in which every property holds.
 pub(crate) fn report(name: &str) -> ScopeReport {

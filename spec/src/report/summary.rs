@@ -9,10 +9,10 @@ use super::guarantees::{GUARANTEES, Guarantee};
 use super::method::{Method, count_by_method, exhaustive, method_of, using};
 use super::table::{GREEN, PLAIN, RED, duration, odds, thousands};
 use super::{Harm, OWN, RunReport, ScopeReport, Verdict, is_violated, properties_with, ranges};
-use paxos_rules::collections::collect;
-use paxos_rules::properties::harm::harm_of;
-use paxos_rules::scopes::{PLAIN_PAXOS, level_2};
-use paxos_rules::store::messages;
+use crate::rules::collections::collect;
+use crate::rules::properties::harm::harm_of;
+use crate::rules::scopes::{PLAIN_PAXOS, level_2};
+use crate::rules::store::messages;
 use std::collections::BTreeSet;
 
 const COLUMNS: usize = 100;

@@ -19,10 +19,10 @@ mod reports;
 mod storage;
 pub(crate) mod store;
 
-use paxos_rules::coverage::LEFT_TO_CASES;
-use paxos_rules::scopes::probe::Tally;
-use paxos_rules::scopes::standalone::Found;
-use paxos_rules::verdict::coverage_points;
+use paxos_spec::rules::coverage::LEFT_TO_CASES;
+use paxos_spec::rules::scopes::probe::Tally;
+use paxos_spec::rules::scopes::standalone::Found;
+use paxos_spec::rules::verdict::coverage_points;
 
 fn assert_passes(found: Found) {
     if let Some((steps, why)) = found.broken {

@@ -3,7 +3,7 @@
 //! another node's disk.
 
 use paxos_consensus::identity::StoreNumber;
-use paxos_rules::scopes::probe::{Broken, Tally};
+use paxos_spec::rules::scopes::probe::{Broken, Tally};
 use paxos_storage::planner::{
     DataDirectoryPlan, DataDirectoryState, NewStoreContents, Outcome, Refusal, Request, Source, Step, SurvivingStore,
     plan,

@@ -9,9 +9,9 @@ use paxos_consensus::replica::message::{Act, Entry, Message, Vote};
 use paxos_consensus::replica::registration::Registration;
 use paxos_consensus::replica::settings::{Change, Settings};
 use paxos_consensus::replica::{Options, Replica, Timer};
-use paxos_rules::properties::audit::{Audit, Tagged};
-use paxos_rules::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
-use paxos_rules::scopes::probe::{
+use paxos_spec::rules::properties::audit::{Audit, Tagged};
+use paxos_spec::rules::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
+use paxos_spec::rules::scopes::probe::{
     applied, change_members, configuration, operation, proposes, session_openings, subsets,
 };
 

@@ -4,16 +4,16 @@
 use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::configuration::{Configuration, Configurations};
 use paxos_consensus::replica::durable::Durable;
-use paxos_rules::scopes::standalone::Found;
-use paxos_rules::storage::catalogue::PLAIN;
-use paxos_rules::storage::disk::{Action, Choices, Codec, DiskRun, Files, FreeSpace, SECTOR};
-use paxos_rules::storage::saves::Save::{Chunk, LosingVote, PeerSnapshot, Promise, Snapshot, Votes};
-use paxos_rules::storage::saves::{Value, applied, chosen, is_equivalent};
-use paxos_rules::storage::search::{Scope, State, take};
-use paxos_rules::storage::world::StorageStep::{
+use paxos_spec::rules::scopes::standalone::Found;
+use paxos_spec::rules::storage::catalogue::PLAIN;
+use paxos_spec::rules::storage::disk::{Action, Choices, Codec, DiskRun, Files, FreeSpace, SECTOR};
+use paxos_spec::rules::storage::saves::Save::{Chunk, LosingVote, PeerSnapshot, Promise, Snapshot, Votes};
+use paxos_spec::rules::storage::saves::{Value, applied, chosen, is_equivalent};
+use paxos_spec::rules::storage::search::{Scope, State, take};
+use paxos_spec::rules::storage::world::StorageStep::{
     self, Commit, FlipBit, Idle, Kill, Measure, Offer, OldFormat, PowerCut, RaiseLevel, Start, Zero,
 };
-use paxos_rules::storage::world::{Check, SECTORS, STORE};
+use paxos_spec::rules::storage::world::{Check, SECTORS, STORE};
 use paxos_storage::equivalence::starts_alike;
 use paxos_storage::recovery::{JournalScan, check_durable_state, replay};
 use paxos_storage::sector::is_unused;
@@ -266,7 +266,7 @@ fn follow(scope: &Scope, script: Script) -> Check {
             taken.push(format!("WantsApplied({wants})"));
         }
         if taken.join(" ") != *expected {
-            let step = paxos_rules::storage::words::step(*step, &[]);
+            let step = paxos_spec::rules::storage::words::step(*step, &[]);
             let taken = taken.join(" ");
             return Err(format!("in step {number} {step}, and storage does `{taken}` instead of `{expected}`"));
         }

@@ -1,7 +1,7 @@
 //! Tests that `VecMap` and `VecSet` behave like `BTreeMap` and `BTreeSet`. The rules and the
 //! reference store rely on that.
 
-use paxos_rules::collections::{VecMap, VecSet};
+use paxos_spec::rules::collections::{VecMap, VecSet};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Every list of up to five keys out of four.

@@ -1,12 +1,12 @@
 //! Tests that a scope exercises a main property only if it reaches that property's event.
 
-use paxos_rules::bounds::{Ballots, Bounds};
-use paxos_rules::scopes::identity::{Action, Bootstrap, IdentityScope};
-use paxos_rules::scopes::run::{RunOptions, compiled};
-use paxos_rules::scopes::sequences::Commands;
-use paxos_rules::scopes::standalone::StandaloneScope;
-use paxos_rules::scopes::{Scope, catalogue, identity, level_2, machine};
-use paxos_rules::verdict::{ScopeReport, Verdict};
+use paxos_spec::rules::bounds::{Ballots, Bounds};
+use paxos_spec::rules::scopes::identity::{Action, Bootstrap, IdentityScope};
+use paxos_spec::rules::scopes::run::{RunOptions, compiled};
+use paxos_spec::rules::scopes::sequences::Commands;
+use paxos_spec::rules::scopes::standalone::StandaloneScope;
+use paxos_spec::rules::scopes::{Scope, catalogue, identity, level_2, machine};
+use paxos_spec::rules::verdict::{ScopeReport, Verdict};
 
 fn options() -> RunOptions {
     RunOptions { threads: 1, ..RunOptions::default() }

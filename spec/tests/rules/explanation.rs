@@ -1,6 +1,6 @@
 //! Tests of how violations are explained.
 
-use paxos_rules::scopes::explanation::sentence;
+use paxos_spec::rules::scopes::explanation::sentence;
 
 #[test]
 fn a_reason_becomes_a_sentence() {
@@ -12,6 +12,6 @@ fn a_reason_becomes_a_sentence() {
 #[test]
 fn values_whose_abbreviations_are_equal_are_shown_where_they_differ() {
     let [one, other] = ["x", "y"].map(|end| "é".repeat(500) + end);
-    let [one, other] = paxos_rules::display::contrast([&one, &other], |text| format!("{text:.3}"));
+    let [one, other] = paxos_spec::rules::display::contrast([&one, &other], |text| format!("{text:.3}"));
     assert!(one.contains("éx") && other.contains("éy") && one.len() < 200, "{one} {other}");
 }

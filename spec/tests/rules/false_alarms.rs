@@ -1,6 +1,6 @@
 //! Random runs in which the replicas are right, and a careless property would blame them.
 
-use paxos_rules::scopes::combinations::walk;
+use paxos_spec::rules::scopes::combinations::walk;
 
 fn assert_holds(seed: u64, run: u64) {
     let violation = walk(seed, run).counterexample.map(|found| (found.property, found.explanation));

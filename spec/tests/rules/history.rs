@@ -2,23 +2,23 @@
 //! `spec/tla/MultiPaxos.tla`.
 //!
 //! The rule `refines-spec` checks each step from one replica's state and input alone, without the
-//! history of the run ([`paxos_rules::properties::refines`]). These tests do keep the history, as
-//! one abstract state for all nodes. This state must allow each abstract action taken, and must
-//! satisfy the proved invariant. It must also contain everything that the replicas store, send and
-//! know.
+//! history of the run ([`paxos_spec::rules::properties::refines`]). These tests do keep the
+//! history, as one abstract state for all nodes. This state must allow each abstract action taken,
+//! and must satisfy the proved invariant. It must also contain everything that the replicas store,
+//! send and know.
 
 use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::message::Entry;
 use paxos_engine::{self as engine, random_path};
-use paxos_rules::properties::audit::{Audit, Tagged};
-use paxos_rules::properties::refines::{self, Known, Value};
-use paxos_rules::properties::sessions;
-use paxos_rules::properties::step::Seen;
-use paxos_rules::refinement::invariant::clauses;
-use paxos_rules::refinement::protocol::{Action, Domain, SmallestQuorums};
-use paxos_rules::scopes::oracle::Oracle;
-use paxos_rules::scopes::{Scope, Variation, catalogue};
+use paxos_spec::rules::properties::audit::{Audit, Tagged};
+use paxos_spec::rules::properties::refines::{self, Known, Value};
+use paxos_spec::rules::properties::sessions;
+use paxos_spec::rules::properties::step::Seen;
+use paxos_spec::rules::refinement::invariant::clauses;
+use paxos_spec::rules::refinement::protocol::{Action, Domain, SmallestQuorums};
+use paxos_spec::rules::scopes::oracle::Oracle;
+use paxos_spec::rules::scopes::{Scope, Variation, catalogue};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 

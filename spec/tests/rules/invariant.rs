@@ -4,10 +4,10 @@ use crate::agreement::ballot;
 use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::message::{Entry, Message, MessageOf, Vote};
-use paxos_rules::properties::audit::{Audit, Tagged};
-use paxos_rules::properties::effect::digest;
-use paxos_rules::properties::invariant::{ClauseFacts, Facts, Topic, broken_together};
-use paxos_rules::refinement::invariant::{DECIDED_IS_CHOSEN, clauses};
+use paxos_spec::rules::properties::audit::{Audit, Tagged};
+use paxos_spec::rules::properties::effect::digest;
+use paxos_spec::rules::properties::invariant::{ClauseFacts, Facts, Topic, broken_together};
+use paxos_spec::rules::refinement::invariant::{DECIDED_IS_CHOSEN, clauses};
 use stateright::actor::Id;
 
 fn noop() -> Option<u64> {

@@ -1,8 +1,8 @@
 //! Tests that the laws of a state machine are checked, using machines that deliberately break them.
 
 use paxos_consensus::machine::StateMachine;
-use paxos_rules::properties::specified::Checkable;
-use paxos_rules::scopes::laws::broken_law;
+use paxos_spec::rules::properties::specified::Checkable;
+use paxos_spec::rules::scopes::laws::broken_law;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::collections::BTreeMap;

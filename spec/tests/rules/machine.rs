@@ -2,8 +2,8 @@
 
 use paxos_consensus::kv::Kv;
 use paxos_consensus::machine::StateMachine;
-use paxos_rules::properties::sequential::{Op, Store};
-use paxos_rules::scopes::machine::{carry_out, commands};
+use paxos_spec::rules::properties::sequential::{Op, Store};
+use paxos_spec::rules::scopes::machine::{carry_out, commands};
 use stateright::semantics::SequentialSpec;
 
 #[test]

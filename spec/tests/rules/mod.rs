@@ -1,4 +1,4 @@
-//! The tests of `paxos-rules`.
+//! The tests of the properties and the scopes.
 
 mod anywhere;
 mod collections;

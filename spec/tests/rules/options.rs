@@ -6,10 +6,10 @@ use paxos_consensus::replica::inputs::RuntimeMeasurements;
 use paxos_consensus::replica::message::Message;
 use paxos_consensus::replica::{Options, Replica, Timer};
 use paxos_consensus::trace::{Input, step};
-use paxos_rules::properties::step::{Extent, Seen, broken_anyway};
-use paxos_rules::scopes::run::{RunOptions, compiled};
-use paxos_rules::scopes::{PLAIN_PAXOS, Scope, catalogue, cluster};
 use paxos_spec::cli::{Bounds, Catalogue};
+use paxos_spec::rules::properties::step::{Extent, Seen, broken_anyway};
+use paxos_spec::rules::scopes::run::{RunOptions, compiled};
+use paxos_spec::rules::scopes::{PLAIN_PAXOS, Scope, catalogue, cluster};
 use paxos_spec::scopes::run::Scopes;
 
 fn states(scope: &Scope) -> u64 {

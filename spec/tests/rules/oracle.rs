@@ -3,14 +3,14 @@
 
 use paxos_consensus::replica::durable::Durable;
 use paxos_engine::{self as engine, Envelope, Ghost, Local, Part, TopicFacts, random_path};
-use paxos_rules::properties::effect::digest;
-use paxos_rules::properties::invariant::{self, Facts, Topic};
-use paxos_rules::properties::participants::{Msg, Participant};
-use paxos_rules::properties::record::Record;
-use paxos_rules::properties::transition::stored_or_empty;
-use paxos_rules::refinement::invariant::clauses;
-use paxos_rules::scopes::oracle::Oracle;
-use paxos_rules::scopes::{Scope, Variation, catalogue};
+use paxos_spec::rules::properties::effect::digest;
+use paxos_spec::rules::properties::invariant::{self, Facts, Topic};
+use paxos_spec::rules::properties::participants::{Msg, Participant};
+use paxos_spec::rules::properties::record::Record;
+use paxos_spec::rules::properties::transition::stored_or_empty;
+use paxos_spec::rules::refinement::invariant::clauses;
+use paxos_spec::rules::scopes::oracle::Oracle;
+use paxos_spec::rules::scopes::{Scope, Variation, catalogue};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -2,12 +2,12 @@
 
 use paxos_consensus::replica::Timer;
 use paxos_engine::NO_PANIC;
-use paxos_rules::properties::participants::Client;
-use paxos_rules::scopes::prefix::{BEGINNING, Broken, Goal, SetupStep, play};
-use paxos_rules::scopes::run::{RunOptions, compiled};
-use paxos_rules::scopes::shortening::shorten;
-use paxos_rules::scopes::{Scope, Variation, catalogue, story};
-use paxos_rules::verdict::Verdict;
+use paxos_spec::rules::properties::participants::Client;
+use paxos_spec::rules::scopes::prefix::{BEGINNING, Broken, Goal, SetupStep, play};
+use paxos_spec::rules::scopes::run::{RunOptions, compiled};
+use paxos_spec::rules::scopes::shortening::shorten;
+use paxos_spec::rules::scopes::{Scope, Variation, catalogue, story};
+use paxos_spec::rules::verdict::Verdict;
 use std::time::Duration;
 
 fn scope() -> Scope {

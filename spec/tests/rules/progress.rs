@@ -5,9 +5,9 @@ use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::{Options, Replica, State, Timer};
 use paxos_consensus::trace::{Input, Step, step};
-use paxos_rules::properties::audit::Audit;
-use paxos_rules::properties::progress::schedule::{ELECTION_ROUNDS, Schedule, Timeouts};
-use paxos_rules::properties::progress::{Frozen, Links, Memo, check, tell};
+use paxos_spec::rules::properties::audit::Audit;
+use paxos_spec::rules::properties::progress::schedule::{ELECTION_ROUNDS, Schedule, Timeouts};
+use paxos_spec::rules::properties::progress::{Frozen, Links, Memo, check, tell};
 use stateright::actor::{Command, Id};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,9 +3,9 @@
 use crate::agreement::ballot;
 use crate::clauses::read;
 use paxos_consensus::replica::ballot::Ballot;
-use paxos_rules::refinement::explore::{Found, Instance};
-use paxos_rules::refinement::invariant::clauses;
-use paxos_rules::refinement::protocol::Protocol;
+use paxos_spec::rules::refinement::explore::{Found, Instance};
+use paxos_spec::rules::refinement::invariant::clauses;
+use paxos_spec::rules::refinement::protocol::Protocol;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 

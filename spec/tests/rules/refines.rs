@@ -6,9 +6,9 @@ use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::message::{Entry, Message, Vote};
 use paxos_consensus::replica::{Options, Replica, Timer};
 use paxos_consensus::trace::Input;
-use paxos_rules::properties::refines::{Known, is_sent, quorums_always};
-use paxos_rules::properties::seen::Seen;
-use paxos_rules::refinement::protocol::Domain;
+use paxos_spec::rules::properties::refines::{Known, is_sent, quorums_always};
+use paxos_spec::rules::properties::seen::Seen;
+use paxos_spec::rules::refinement::protocol::Domain;
 use stateright::actor::{Actor, Id, Out};
 
 /// A promise reports each vote once, and no slot in which the node did not vote.

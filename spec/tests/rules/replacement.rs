@@ -4,11 +4,11 @@
 
 use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::{Role, State, Timer};
-use paxos_rules::properties::audit::Audit;
-use paxos_rules::scopes::coarse::Coarse;
-use paxos_rules::scopes::identity::replacement::Step::{Call, Deliver, Fire, Open, Stray, Write};
-use paxos_rules::scopes::identity::replacement::{Cluster, Step};
-use paxos_rules::scopes::identity::{Action, Bootstrap, HostConfig};
+use paxos_spec::rules::properties::audit::Audit;
+use paxos_spec::rules::scopes::coarse::Coarse;
+use paxos_spec::rules::scopes::identity::replacement::Step::{Call, Deliver, Fire, Open, Stray, Write};
+use paxos_spec::rules::scopes::identity::replacement::{Cluster, Step};
+use paxos_spec::rules::scopes::identity::{Action, Bootstrap, HostConfig};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

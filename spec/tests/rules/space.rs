@@ -1,7 +1,7 @@
 //! Tests the search with stateright's checker, which runs the scopes that the engine does not.
 
-use paxos_rules::scopes::identity;
-use paxos_rules::scopes::run::RunOptions;
+use paxos_spec::rules::scopes::identity;
+use paxos_spec::rules::scopes::run::RunOptions;
 
 #[test]
 fn only_a_limit_changes_which_states_are_visited() {

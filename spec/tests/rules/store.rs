@@ -4,8 +4,8 @@
 
 use paxos_consensus::kv::Kv;
 use paxos_consensus::machine::StateMachine;
-use paxos_rules::store::standalone::requests::{call, put, txn};
-use paxos_rules::store::standalone::{Pair, Questions, seeded_runs};
+use paxos_spec::rules::store::standalone::requests::{call, put, txn};
+use paxos_spec::rules::store::standalone::{Pair, Questions, seeded_runs};
 use paxos_store::{Caller, KeyRange, Request};
 
 /// The scope `store-seeded` has the lowest seeds.

@@ -6,8 +6,8 @@
 //! messages in flight: each node's state, storage and timers, and the recorded history.
 
 use paxos_engine::Ghost;
-use paxos_rules::properties::effect::digest;
-use paxos_rules::scopes::{Scope, Variation, catalogue};
+use paxos_spec::rules::properties::effect::digest;
+use paxos_spec::rules::scopes::{Scope, Variation, catalogue};
 use stateright::{Expectation, Model};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,9 +10,9 @@ use paxos_consensus::replica::registration::Promotion;
 use paxos_consensus::replica::settings::Change;
 use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotKey};
 use paxos_engine::Random;
-use paxos_rules::properties::effect::digest;
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::scopes::{Variation, catalogue, fields};
+use paxos_spec::rules::properties::effect::digest;
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::scopes::{Variation, catalogue, fields};
 use stateright::Model;
 use std::collections::BTreeSet;
 

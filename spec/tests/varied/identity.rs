@@ -3,8 +3,8 @@
 use super::values::Layout;
 use super::{Fields, NODE, ONLY_WIDTH, variants};
 use paxos_consensus::identity::{Fence, History, Holder, Known, Origin, Refusal};
-use paxos_rules::scopes::identity;
-use paxos_rules::scopes::run::RunOptions;
+use paxos_spec::rules::scopes::identity;
+use paxos_spec::rules::scopes::run::RunOptions;
 
 const LAYOUT: Layout = Layout {
     roots: &["Record", "Handshake", "Verdict", "Abandoned"],

@@ -2,7 +2,7 @@
 
 use super::values::Layout;
 use super::{Fields, assert_constants, variants};
-use paxos_rules::scopes::standalone;
+use paxos_spec::rules::scopes::standalone;
 use paxos_store::{
     Caller, Command, ItemKey, Maintenance, Operation, Read, Relation, Request, Restore, RoleChange, SortOrder,
     SortTarget, TableItem, Target, TokenChange, UserChange, Versions, WithLease,

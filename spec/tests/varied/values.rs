@@ -1,6 +1,6 @@
 //! Finds the fields in the JSON of a value, and collects the values that each field has had.
 
-use paxos_rules::properties::effect::digest;
+use paxos_spec::rules::properties::effect::digest;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

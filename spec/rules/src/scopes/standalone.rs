@@ -1,47 +1,7 @@
-//! Lists the standalone scopes: those that check one property and don't run on the engine.
-//! Stateright's checker searches each of them, unless the scope is a list of seeded runs.
+//! Standalone scopes: each has one property, and runs its own search instead of the engine.
 
-#[doc(inline)]
-pub use paxos_rules_core::scopes::standalone::{Found, Method, StandaloneScope, scope};
+mod method;
+pub mod scope;
 
-use super::{
-    anywhere, comparisons, full_disks, full_node_behind, identity_laws, machine, plan_laws, settings_operations, widths,
-};
-
-/// The scopes that take one step from every state that the proved invariant allows.
-const INDUCTIVE: [StandaloneScope; 5] = [
-    anywhere::SCOPE,
-    anywhere::SCOPE_AT_WORK,
-    anywhere::SCOPE_OF_TWO_SLOTS,
-    anywhere::SCOPE_OF_OWNERS,
-    anywhere::SCOPE_TRUNCATED,
-];
-
-/// The number of scopes at the front of [`all`] that use stateright's plain `ActorModel`.
-pub const PLAIN_COUNT: usize = super::plain::SCOPES.len();
-
-/// Returns all standalone scopes.
-pub fn all() -> Vec<StandaloneScope> {
-    [
-        &super::plain::SCOPES[..],
-        &super::combinations::SCOPES,
-        &[machine::SCOPE, comparisons::SCOPE],
-        &INDUCTIVE,
-        &[settings_operations::SCOPE],
-        &full_disks::SCOPES,
-        &full_node_behind::SCOPES,
-        &[identity_laws::SCOPE, widths::SCOPE],
-        crate::storage::SCOPES,
-        &crate::storage::OPERATOR,
-        &[plan_laws::SCOPE],
-        crate::store::standalone::SCOPES,
-        crate::store::standalone::LEASE_QUORUM,
-        &crate::store::LOST_MAJORITY,
-    ]
-    .concat()
-}
-
-/// The scope called `name`.
-pub fn find(name: &str) -> Option<StandaloneScope> {
-    all().into_iter().find(|alone| alone.name == name)
-}
+pub use method::Method;
+pub use scope::{Found, StandaloneScope};

@@ -1,19 +1,20 @@
-//! The scopes that check the key-value store of deployed nodes, `paxos_store`.
+//! The scopes and properties of the store, `paxos_store`.
+//!
+//! - [`standalone`] compares the store with a reference model, without replicas.
+//! - [`replicated`] runs it on real replicas, in coarse steps.
+//! - [`messages`] runs it on real replicas, one message at a time.
+//! - [`lease_quorum`] runs the renewals of leases in the memory of a quorum.
+//! - `lost_majority` runs it through recoveries and restores.
+//!
+//! No other file of this crate uses the store. So a change to the store or to this folder leaves
+//! the results of all other scopes valid.
 
+pub mod lease_quorum;
+mod lost_majority;
+pub mod messages;
+pub mod replicated;
+mod served;
 pub mod standalone;
+mod words;
 
-pub use paxos_rules_core::store::{LOST_MAJORITY, messages, replicated};
-
-/// The names of all scopes that run the store, or storage. No other scope depends on either.
-pub fn scope_names() -> Vec<&'static str> {
-    let standalone = standalone::SCOPES
-        .iter()
-        .chain(standalone::LEASE_QUORUM)
-        .chain(crate::storage::SCOPES)
-        .chain(&crate::storage::OPERATOR)
-        .chain([&crate::scopes::plan_laws::SCOPE])
-        .chain(&LOST_MAJORITY)
-        .map(|scope| scope.name);
-    let messages = messages::scopes().into_iter().map(|scope| scope.name);
-    replicated::scopes().iter().map(|scope| scope.name).chain(messages).chain(standalone).collect()
-}
+pub use lost_majority::SCOPES as LOST_MAJORITY;

@@ -6,16 +6,16 @@
 
 use super::{item, leak_description, source};
 use crate::cli::{Ballots, Bounds, Crashes, Rejoin};
+use crate::rules::bounds::OWN;
+use crate::rules::properties::audit::Tagged;
+use crate::rules::properties::participants::{ClientOf, WantOf};
+use crate::rules::properties::specified::Specified;
+use crate::rules::scopes::ScopeOf;
+use crate::rules::scopes::identity::{self, Action, Bootstrap, HostConfig, IdentityScope};
+use crate::rules::scopes::prefix::SetupStep;
+use crate::rules::scopes::witness::Witness;
 use paxos_consensus::replica::Timer;
 use paxos_consensus::replica::message::{Act, OperationId, SessionId};
-use paxos_rules::bounds::OWN;
-use paxos_rules::properties::audit::Tagged;
-use paxos_rules::properties::participants::{ClientOf, WantOf};
-use paxos_rules::properties::specified::Specified;
-use paxos_rules::scopes::ScopeOf;
-use paxos_rules::scopes::identity::{self, Action, Bootstrap, HostConfig, IdentityScope};
-use paxos_rules::scopes::prefix::SetupStep;
-use paxos_rules::scopes::witness::Witness;
 
 /// The disk ID of the replacement disk. It differs from the ID of the first disk, which is 0.
 const NEW_STORE: u64 = 1 << 4;

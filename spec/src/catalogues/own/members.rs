@@ -5,15 +5,15 @@
 
 use super::{ensure_node_exists, item, leak_description, source};
 use crate::cli::{Ballots, Bounds, Events};
+use crate::rules::properties::participants::{ClientOf, WantOf};
+use crate::rules::properties::progress::Links;
+use crate::rules::properties::specified::Specified;
+use crate::rules::scopes::blocks::raise_level;
+use crate::rules::scopes::witness::Witness;
+use crate::rules::scopes::{Losses, ScopeOf};
 use paxos_consensus::replica::configuration::{Configuration, Role};
 use paxos_consensus::replica::message::{Act, OperationId, SessionId};
 use paxos_consensus::replica::settings::Settings;
-use paxos_rules::properties::participants::{ClientOf, WantOf};
-use paxos_rules::properties::progress::Links;
-use paxos_rules::properties::specified::Specified;
-use paxos_rules::scopes::blocks::raise_level;
-use paxos_rules::scopes::witness::Witness;
-use paxos_rules::scopes::{Losses, ScopeOf};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

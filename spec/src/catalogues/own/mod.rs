@@ -7,12 +7,12 @@ pub(crate) mod members;
 mod tests;
 
 use crate::cli::{Bounds, Events, Rejoin};
+use crate::rules::properties::audit::Tagged;
+use crate::rules::properties::participants::{ClientOf, ItemOf, WantOf};
+use crate::rules::properties::specified::Specified;
+use crate::rules::scopes::ScopeOf;
+use crate::rules::scopes::identity::IdentityScope;
 use paxos_consensus::replica::message::{Act, Message, Operation, OperationId};
-use paxos_rules::properties::audit::Tagged;
-use paxos_rules::properties::participants::{ClientOf, ItemOf, WantOf};
-use paxos_rules::properties::specified::Specified;
-use paxos_rules::scopes::ScopeOf;
-use paxos_rules::scopes::identity::IdentityScope;
 
 /// A user-defined scope. Only identity scopes model the handshakes, which decide whether a node may
 /// vote after it has lost its disk.

@@ -2,10 +2,10 @@
 //! state.
 
 use crate::display::{self, listed};
+use crate::rules::scopes::identity::{HostConfig, Seen, World};
 use paxos_consensus::identity::{Fence, Holder, Origin, Participation, PeerDiskId};
 use paxos_consensus::replica::Role;
 use paxos_consensus::replica::configuration::Role as Member;
-use paxos_rules::scopes::identity::{HostConfig, Seen, World};
 use serde_json::{Value, json};
 use stateright::actor::Id;
 

@@ -9,7 +9,7 @@ mod replacement;
 mod step;
 
 use super::coarse::{DescribeWorld, TakenStep};
-use paxos_rules::scopes::identity::{Action, HostConfig, IdentityScope, World};
+use crate::rules::scopes::identity::{Action, HostConfig, IdentityScope, World};
 use serde_json::Value;
 
 impl DescribeWorld for World {

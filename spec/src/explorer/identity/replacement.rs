@@ -4,8 +4,8 @@ use super::{card, step};
 use crate::display;
 use crate::explorer::coarse::{DescribeWorld, TakenStep};
 use crate::properties::audit::Audit;
-use paxos_rules::scopes::identity::HostConfig;
-use paxos_rules::scopes::identity::replacement::{Cluster, ReplacementScope, Step};
+use crate::rules::scopes::identity::HostConfig;
+use crate::rules::scopes::identity::replacement::{Cluster, ReplacementScope, Step};
 use serde_json::{Value, json};
 
 impl DescribeWorld for Cluster {

@@ -4,9 +4,9 @@
 use super::card;
 use crate::display::{self, listed};
 use crate::explorer::coarse::{TakenStep, host_name};
+use crate::rules::scopes::identity::{Action, Bootstrap, Event, IdentityScope, World};
 use paxos_consensus::identity::Refusal;
 use paxos_consensus::replica::configuration::Role;
-use paxos_rules::scopes::identity::{Action, Bootstrap, Event, IdentityScope, World};
 use serde_json::{Value, json};
 
 fn hosts(group: &[usize]) -> String {

@@ -7,7 +7,7 @@ use paxos_consensus::identity::Refusal::{
     BelowFloor, Copy, Displaced, Excluded, NotAdmittedYet, OtherCluster, OtherStore, PeerExcluded, Removed, Stranger,
 };
 use paxos_consensus::identity::{Fence, History, Known, Origin};
-use paxos_rules::scopes::fields;
+use paxos_spec::rules::scopes::fields;
 
 pub(super) fn cases(tables: &Tables<'_>) {
     verdicts(tables);

@@ -6,7 +6,7 @@ use paxos_consensus::identity::{
 };
 use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::durable::Durable;
-use paxos_rules::scopes::fields;
+use paxos_spec::rules::scopes::fields;
 
 pub(super) fn cases(tables: &Tables<'_>) {
     who_waits(tables);

@@ -9,9 +9,9 @@ use paxos_consensus::replica::Replica;
 use paxos_consensus::replica::configuration::Configurations;
 use paxos_consensus::replica::registration::{Promotion, Registration};
 use paxos_consensus::replica::{Options, executor::Executor};
-use paxos_rules::properties::audit::{Audit, Tagged};
-use paxos_rules::scopes::probe::{change_members, configuration, started};
-use paxos_rules::scopes::sequences::lists;
+use paxos_spec::rules::properties::audit::{Audit, Tagged};
+use paxos_spec::rules::scopes::probe::{change_members, configuration, started};
+use paxos_spec::rules::scopes::sequences::lists;
 use stateright::actor::Id;
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -10,9 +10,9 @@ use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::message::{Act, Entry, Message};
 use paxos_consensus::replica::settings::Settings;
 use paxos_consensus::replica::{Options, Replica, Timer};
-use paxos_rules::properties::audit::Audit;
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::scopes::probe::{applied, change_members, configuration, operation, started};
+use paxos_spec::rules::properties::audit::Audit;
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::scopes::probe::{applied, change_members, configuration, operation, started};
 use std::sync::Arc;
 
 pub(super) fn cases(tables: &Tables<'_>) {

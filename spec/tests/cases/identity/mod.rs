@@ -22,10 +22,10 @@ mod starting;
 mod succession;
 
 use paxos_consensus::identity::{PeerDiskId, Record};
-use paxos_rules::scopes::fields;
-use paxos_rules::scopes::identity::restart::lost_in_restart;
-use paxos_rules::scopes::identity_laws::case::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, registration, runs};
-use paxos_rules::scopes::probe::{Broken, Tally};
+use paxos_spec::rules::scopes::fields;
+use paxos_spec::rules::scopes::identity::restart::lost_in_restart;
+use paxos_spec::rules::scopes::identity_laws::case::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, registration, runs};
+use paxos_spec::rules::scopes::probe::{Broken, Tally};
 use stateright::actor::Id;
 use std::cell::OnceCell;
 use std::fmt::Debug;

@@ -6,7 +6,7 @@ use paxos_consensus::identity::repair::{Damage, RepairObstacle, Request};
 use paxos_consensus::identity::{Contact, Fence, Identity, Runs, StoreNumber};
 use paxos_consensus::replica::message::Act;
 use paxos_consensus::replica::registration::{Promotion, Registration};
-use paxos_rules::properties::audit::Tagged;
+use paxos_spec::rules::properties::audit::Tagged;
 
 /// A successor of a store whose last run is 1.
 const NEXT: StoreNumber = 1 << 64 | 5;

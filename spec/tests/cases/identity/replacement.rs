@@ -5,8 +5,8 @@ use paxos_consensus::identity::Holder::{Admitted, Any, Expected, Forced, Met, Re
 use paxos_consensus::identity::{Fence, History, Origin, Record, Step};
 use paxos_consensus::replica::message::Act;
 use paxos_consensus::replica::registration::{Promotion, Registration};
-use paxos_rules::properties::audit::Tagged;
-use paxos_rules::scopes::probe::{change_members, configuration};
+use paxos_spec::rules::properties::audit::Tagged;
+use paxos_spec::rules::scopes::probe::{change_members, configuration};
 
 pub(super) fn cases(tables: &Tables<'_>) {
     losses(tables);

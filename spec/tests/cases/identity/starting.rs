@@ -6,9 +6,9 @@ use paxos_consensus::identity::Origin::{Existing, Implicit};
 use paxos_consensus::identity::{ABANDONED_MAX, Abandoned, Addresses, Dialer, Opened};
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::registration::Registration;
-use paxos_rules::properties::audit::Audit;
-use paxos_rules::scopes::fields;
-use paxos_rules::scopes::sequences::lists;
+use paxos_spec::rules::properties::audit::Audit;
+use paxos_spec::rules::scopes::fields;
+use paxos_spec::rules::scopes::sequences::lists;
 
 pub(super) fn cases(tables: &Tables<'_>) {
     records(tables);

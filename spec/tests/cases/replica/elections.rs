@@ -7,8 +7,8 @@ use paxos_consensus::replica::ballot::Ballot;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::message::{Entry, Message, Vote};
 use paxos_consensus::replica::{NUMBER_MAX, Options, Timer};
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::scopes::probe::{Broken, Nodes, Probe, session_openings};
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::scopes::probe::{Broken, Nodes, Probe, session_openings};
 use stateright::actor::Id;
 use std::sync::Arc;
 

@@ -8,9 +8,9 @@ use paxos_consensus::replica::backoff::ElectionBackoff;
 use paxos_consensus::replica::inputs::{HandoverTarget, ProposalsToResend, SendLimits, Window};
 use paxos_consensus::replica::message::{Act, Message, OperationId, Request, SessionId, operation_bytes};
 use paxos_consensus::replica::{Options, Timer};
-use paxos_rules::properties::audit::Audit;
-use paxos_rules::scopes::probe::{Broken, Probe, Sends, change_members, proposes, session_openings};
-use paxos_rules::scopes::sequences::lists;
+use paxos_spec::rules::properties::audit::Audit;
+use paxos_spec::rules::scopes::probe::{Broken, Probe, Sends, change_members, proposes, session_openings};
+use paxos_spec::rules::scopes::sequences::lists;
 use std::time::Duration;
 
 pub(super) const CASES: &[Case] =

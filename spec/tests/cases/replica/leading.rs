@@ -5,8 +5,10 @@ use paxos_consensus::replica::ballot::Ballot;
 use paxos_consensus::replica::message::{Entry, Message, ReadId, Vote};
 use paxos_consensus::replica::settings::Settings;
 use paxos_consensus::replica::{Options, Role, Timer};
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::scopes::probe::{Broken, Sends, applied, change_members, configuration, operation, session_openings};
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::scopes::probe::{
+    Broken, Sends, applied, change_members, configuration, operation, session_openings,
+};
 
 pub(super) const CASES: &[Case] = &[batches, votes, reads, heartbeats, decisions];
 

@@ -10,9 +10,9 @@ use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::message::{Act, Entry, Message, Operation, Vote};
 use paxos_consensus::replica::operation::{OperationId, SessionId};
 use paxos_consensus::replica::settings::Settings;
-use paxos_rules::properties::audit::Tagged;
-use paxos_rules::properties::specified::Specified;
-use paxos_rules::scopes::probe::{Broken, Probe, configuration, operation, proposes, receivers};
+use paxos_spec::rules::properties::audit::Tagged;
+use paxos_spec::rules::properties::specified::Specified;
+use paxos_spec::rules::scopes::probe::{Broken, Probe, configuration, operation, proposes, receivers};
 use paxos_store::Mvcc;
 use std::sync::Arc;
 

@@ -8,10 +8,10 @@ use paxos_consensus::replica::message::{Act, Entry, Message, Operation, Request}
 use paxos_consensus::replica::settings::Change;
 use paxos_consensus::replica::{Options, Replica, Timer};
 use paxos_consensus::trace::{Input, step};
-use paxos_rules::properties::audit::Audit;
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::scopes::fields;
-use paxos_rules::scopes::probe::{Broken, Probe, Sends, operation, session_openings};
+use paxos_spec::rules::properties::audit::Audit;
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::scopes::fields;
+use paxos_spec::rules::scopes::probe::{Broken, Probe, Sends, operation, session_openings};
 use stateright::actor::Command as Output;
 
 pub(super) const CASES: &[Case] = &[highest_numbers, incarnations, deadlines, sizes];

@@ -5,7 +5,9 @@ use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::inputs::SendLimits;
 use paxos_consensus::replica::message::{Act, Entry, Message, ReadId};
 use paxos_consensus::replica::{Role, Timer};
-use paxos_rules::scopes::probe::{Broken, Probe, change_members, configuration, operation, proposes, session_openings};
+use paxos_spec::rules::scopes::probe::{
+    Broken, Probe, change_members, configuration, operation, proposes, session_openings,
+};
 use std::sync::Arc;
 
 pub(super) const CASES: &[Case] = &[non_voters, candidates, leaders, strangers, unlisted_leaders, joiners];

@@ -27,9 +27,9 @@ use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::message::{Entry, Message, Request};
 use paxos_consensus::replica::settings::Settings;
 use paxos_consensus::replica::{Options, Replica, Timer};
-use paxos_rules::properties::audit::Audit;
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::scopes::probe::{
+use paxos_spec::rules::properties::audit::Audit;
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::scopes::probe::{
     Broken, Probe, Sends, Tally, applied, change_members, configuration, receivers, session_openings,
 };
 

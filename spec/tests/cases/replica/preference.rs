@@ -7,9 +7,9 @@ use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::message::{Entry, Message};
 use paxos_consensus::replica::preference::{ElectionPreference, GrantedPreVote, LogPosition, LogReport, PeerLog};
 use paxos_consensus::replica::{Options, Replica, Role, Timer};
-use paxos_rules::properties::audit::Audit;
-use paxos_rules::scopes::probe::{Broken, Probe, configuration, session_openings};
-use paxos_rules::scopes::sequences::lists;
+use paxos_spec::rules::properties::audit::Audit;
+use paxos_spec::rules::scopes::probe::{Broken, Probe, configuration, session_openings};
+use paxos_spec::rules::scopes::sequences::lists;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -9,10 +9,10 @@ use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::message::{
     Act, Entry, Message, Operation, OperationId, Outcome, ReadId, Refusal, Request, SessionId, Uncertainty,
 };
-use paxos_rules::properties::audit::Tagged;
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::properties::specified::Specified;
-use paxos_rules::scopes::probe::{Broken, Probe, operation};
+use paxos_spec::rules::properties::audit::Tagged;
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::properties::specified::Specified;
+use paxos_spec::rules::scopes::probe::{Broken, Probe, operation};
 
 const CLIENT: usize = 9;
 

@@ -7,9 +7,9 @@ use paxos_consensus::replica::message::{
     Act, Entry, Message, Operation, OperationId, Outcome, ReadId, Refusal, Request, SessionId,
 };
 use paxos_consensus::replica::{Options, Replica, Timer};
-use paxos_rules::properties::audit::{Audit, Tagged};
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::scopes::probe::{Broken, Probe, Sends, configuration, operation, session_openings};
+use paxos_spec::rules::properties::audit::{Audit, Tagged};
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::scopes::probe::{Broken, Probe, Sends, configuration, operation, session_openings};
 use std::sync::Arc;
 
 pub(super) const CASES: &[Case] = &[writes, reads, relays, incarnations, own_sessions];

@@ -6,8 +6,8 @@ use paxos_consensus::replica::Replica;
 use paxos_consensus::replica::Timer;
 use paxos_consensus::replica::inputs::SendLimits;
 use paxos_consensus::replica::message::{Act, Entry, Message, ReadId};
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::scopes::probe::{Broken, change_members, configuration, operation, session_openings};
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::scopes::probe::{Broken, change_members, configuration, operation, session_openings};
 use std::time::Duration;
 
 pub(super) const CASES: &[Case] = &[leading, exceptions, following, overlap];

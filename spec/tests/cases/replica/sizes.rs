@@ -13,9 +13,9 @@ use paxos_consensus::replica::message::{Act, Entry, Message};
 use paxos_consensus::replica::operation::{entry_level, operation_bytes};
 use paxos_consensus::replica::registration::{Promotion, Registration, TEXT_MAX};
 use paxos_consensus::replica::settings::{Change, Settings};
-use paxos_rules::properties::audit::{Audit, Tagged};
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::scopes::probe::{Broken, change_members, configuration, operation, session_openings};
+use paxos_spec::rules::properties::audit::{Audit, Tagged};
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::scopes::probe::{Broken, change_members, configuration, operation, session_openings};
 use std::time::Duration;
 
 pub(super) const CASES: &[Case] = &[levels, sizes, numbers, options];

@@ -14,8 +14,8 @@ use paxos_consensus::replica::operation::operation_bytes;
 use paxos_consensus::replica::registration::{Registration, TEXT_MAX};
 use paxos_consensus::replica::settings::Settings;
 use paxos_consensus::replica::snapshot_items::SnapshotKey;
-use paxos_rules::properties::audit::{Audit, Tagged};
-use paxos_rules::scopes::probe::{Broken, Nodes, configuration, operation, receivers, session_openings};
+use paxos_spec::rules::properties::audit::{Audit, Tagged};
+use paxos_spec::rules::scopes::probe::{Broken, Nodes, configuration, operation, receivers, session_openings};
 use stateright::actor::Id;
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use super::{Case, Cluster, Expectations, ballot};
 use paxos_consensus::replica::Timer;
 use paxos_consensus::replica::message::{Act, Entry, Message, SessionId, Vote};
 use paxos_consensus::replica::settings::Change;
-use paxos_rules::scopes::probe::{Broken, operation, session_openings};
+use paxos_spec::rules::scopes::probe::{Broken, operation, session_openings};
 
 pub(super) const CASES: &[Case] = &[entries, sessions];
 

@@ -8,9 +8,9 @@ use paxos_consensus::replica::message::{Act, Arrived, Entry, Message, SessionId}
 use paxos_consensus::replica::settings::Settings;
 use paxos_consensus::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
 use paxos_consensus::replica::{Options, Replica, Timer};
-use paxos_rules::properties::audit::{Audit, LARGE, Tagged, UNSTORABLE};
-use paxos_rules::properties::participants::Msg;
-use paxos_rules::scopes::probe::{Broken, Probe, Sends, operation, receivers, session_openings};
+use paxos_spec::rules::properties::audit::{Audit, LARGE, Tagged, UNSTORABLE};
+use paxos_spec::rules::properties::participants::Msg;
+use paxos_spec::rules::scopes::probe::{Broken, Probe, Sends, operation, receivers, session_openings};
 
 pub(super) const CASES: &[Case] =
     &[transfer_progress, log_retention, later_snapshots, chunks, installs, skipped_snapshots];

@@ -5,7 +5,7 @@ use super::requests::{call, call_by, first_token, get, if_exists, keys, put, put
 use super::{Case, Check, Pair, raised, snapshot};
 use paxos_consensus::kv::Kv;
 use paxos_consensus::machine::StateMachine;
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::{ensure, same};
 use paxos_store::limits::{LEASE_BATCH_MAX, OPERATIONS_MAX, PERMISSIONS_MAX};
 use paxos_store::{
     Caller, KeyRange, LeaseId, LeaseTimers, Maintenance, Mvcc, Range, Read, Request, Response, SortOrder, SortTarget,

@@ -4,7 +4,7 @@
 use super::requests::{call, call_by, delete, first_token, keys, put, put_leased, txn, write};
 use super::{Case, Check, at_level_2, raised};
 use paxos_consensus::machine::StateMachine;
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::{ensure, same};
 use paxos_store::limits::{
     ANSWER_BYTES_MAX, KEYS_MAX, LEASE_BATCH_MAX, LEASES_MAX, REMEMBERED_MAX, REPLY_BYTES_MAX, USERS_BYTES_MAX,
     USERS_MAX,

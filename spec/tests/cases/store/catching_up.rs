@@ -6,7 +6,7 @@ use super::requests::{call, delete, keys, put, txn};
 use super::{Case, Check, raised};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::executor::Executor;
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::{ensure, same};
 use paxos_store::dispatcher::{HistoryIndex, Poll, State};
 use paxos_store::{Caller, Cursor, Event, KeyRange, Mvcc, Request, Revision};
 use std::cell::{Cell, RefCell};

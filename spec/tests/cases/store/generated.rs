@@ -8,8 +8,8 @@ use paxos_consensus::replica::Options;
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::settings::Settings;
-use paxos_rules::scopes::sequences::lists;
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::scopes::sequences::lists;
+use paxos_spec::rules::{ensure, same};
 use paxos_store::{
     AutoCompaction, EtcdDirectory, EtcdWal, HistoryRetention, HistoryTrimScheduler, LoginAgeEstimator, LoginLifetime,
     Maintenance, Mvcc, ReadBarrierTimes, Revision, RevisionBumpOptions,

@@ -9,7 +9,7 @@ use super::{Case, Check, Pair, Questions, brief, snapshot};
 use paxos_consensus::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::durable::Durable;
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::{ensure, same};
 use paxos_store::limits::{
     self, DEPTH_MAX, JUMP_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, PERMISSIONS_MAX,
     REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX,

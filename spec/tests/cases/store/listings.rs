@@ -5,7 +5,7 @@ use super::requests::{call, call_by, delete, first_token, keys, put, put_leased,
 use super::{Case, Check, raised};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::executor::Executor;
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::{ensure, same};
 use paxos_store::dispatcher::{EVENTS_PER_PAGE_MAX, Poll};
 use paxos_store::{
     Caller, Error, KeyRange, Mvcc, Range, Read, Reply, Request, Response, SortOrder, TokenChange, Txn, TxnResponse,

@@ -16,8 +16,8 @@ mod roles;
 mod timers;
 mod waiting;
 
-use paxos_rules::scopes::probe::Tally;
-use paxos_rules::store::standalone::{
+use paxos_spec::rules::scopes::probe::Tally;
+use paxos_spec::rules::store::standalone::{
     Check, Pair, Questions, at_level_2, brief, pair, raised, reference, requests, snapshot,
 };
 

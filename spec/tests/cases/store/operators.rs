@@ -4,7 +4,7 @@
 use super::requests::{alarm, call, get, keys, nest, put, txn};
 use super::{Case, Check, raised, snapshot};
 use paxos_consensus::machine::StateMachine;
-use paxos_rules::same;
+use paxos_spec::rules::same;
 use paxos_store::{
     AlarmKind, AutoCompaction, Command, DeclaredNodeLimits, Error, HistoryRetention, HistoryTrimScheduler, Maintenance,
     MemberLabel, MemberLabelKind, MemoryFootprint, Mvcc, Reply, Request, RequestLimits, Txn,
@@ -139,7 +139,8 @@ fn quotas() -> Check {
         same!(found, wanted.map(|mib: u64| mib << 20), "the data's limit, its quota and the history's limits: {it:?}");
     }
 
-    for sizes in paxos_rules::scopes::sequences::lists(&[0, 64, 128, 300, 512, 700, 1024].map(|mib: u64| mib << 20), 3)
+    for sizes in
+        paxos_spec::rules::scopes::sequences::lists(&[0, 64, 128, 300, 512, 700, 1024].map(|mib: u64| mib << 20), 3)
     {
         let it = MemoryFootprint { data: sizes[0], deletion: sizes[1] };
         let quota = sizes[2];

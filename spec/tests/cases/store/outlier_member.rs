@@ -8,9 +8,9 @@ use paxos_consensus::replica::Options;
 use paxos_consensus::replica::configuration::{Configuration, Role};
 use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::settings::Settings;
-use paxos_rules::scopes::probe::{applied, change_members};
-use paxos_rules::scopes::sequences::lists;
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::scopes::probe::{applied, change_members};
+use paxos_spec::rules::scopes::sequences::lists;
+use paxos_spec::rules::{ensure, same};
 use paxos_store::{LoginAgeEstimator, LoginLifetime, Mvcc, NEWEST_LEVEL, ReadBarrierTimes};
 
 pub(super) const QUOTAS: [Case; 2] = [

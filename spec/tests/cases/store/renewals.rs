@@ -9,10 +9,10 @@ use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
 use paxos_consensus::replica::settings::Settings;
-use paxos_rules::scopes::probe::{applied, change_members};
-use paxos_rules::store::standalone::generator::all_commands;
-use paxos_rules::store::standalone::requests::{call, call_by, first_token, put_leased, set_user, write};
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::scopes::probe::{applied, change_members};
+use paxos_spec::rules::store::standalone::generator::all_commands;
+use paxos_spec::rules::store::standalone::requests::{call, call_by, first_token, put_leased, set_user, write};
+use paxos_spec::rules::{ensure, same};
 use paxos_store::delegation::ForwardedLeaseRenewals;
 use paxos_store::lease_quorum::{
     LeaseVoter, Membership, Question, ReplicaView, Tally, Verdict, VoterAnswer, VoterTick,

@@ -1,9 +1,9 @@
 //! The laws of a command that is applied twice, with or without another command in between.
 
-use paxos_rules::scopes::law::{Law, check_laws};
-use paxos_rules::scopes::probe::{Broken, Tally};
-use paxos_rules::store::standalone::generator::all_commands;
-use paxos_rules::store::standalone::laws::{Applied, State};
+use paxos_spec::rules::scopes::law::{Law, check_laws};
+use paxos_spec::rules::scopes::probe::{Broken, Tally};
+use paxos_spec::rules::store::standalone::generator::all_commands;
+use paxos_spec::rules::store::standalone::laws::{Applied, State};
 use paxos_store::delegation::is_safe_to_submit_twice;
 use paxos_store::{Call, Command, IdempotencyKey, ItemKey, Maintenance, Mvcc, Reply, Response};
 use std::rc::Rc;

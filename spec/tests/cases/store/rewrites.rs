@@ -4,8 +4,8 @@ use super::capacity::answers;
 use super::requests::{call, delete, put, put_leased, txn};
 use super::{Case, Check, raised, snapshot};
 use paxos_consensus::machine::StateMachine;
-use paxos_rules::store::standalone::owners::{is_done, restore, written};
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::store::standalone::owners::{is_done, restore, written};
+use paxos_spec::rules::{ensure, same};
 use paxos_store::limits::LEASES_MAX;
 use paxos_store::{Command, Error, Item, ItemKey, Lease, LeaseId, Mvcc, Request, Restore, TableItem, WithLease};
 

@@ -4,9 +4,9 @@ use super::requests::{call, delete, end_of_restore, keys, password, put, txn};
 use super::{Case, Check, raised, snapshot};
 use paxos_consensus::kv::{Kv, StoreKey, Versioned};
 use paxos_consensus::machine::StateMachine;
-use paxos_rules::scopes::fields;
-use paxos_rules::store::standalone::roles::{by_root, grant};
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::scopes::fields;
+use paxos_spec::rules::store::standalone::roles::{by_root, grant};
+use paxos_spec::rules::{ensure, same};
 use paxos_store::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
 use paxos_store::{
     Account, Call, Caller, Command, Error, EtcdDirectory, EtcdWal, KeyAccessKind, LoginLifetime, Mvcc, PasswordHash,

@@ -4,7 +4,7 @@ use super::requests::call;
 use super::{Check, raised};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::executor::Executor;
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::{ensure, same};
 use paxos_store::{
     Contact, LEASE_AGES_PER_REPORT_MAX, LeaseAge, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request,
 };

@@ -4,7 +4,7 @@ use super::reference::has;
 use super::requests::{call, write};
 use super::{Check, raised};
 use paxos_consensus::machine::StateMachine;
-use paxos_rules::{ensure, same};
+use paxos_spec::rules::{ensure, same};
 use paxos_store::{Bytes, KeyRange, Request, Waiting, Write};
 
 /// A change wakes a watch exactly if its range has the key, whatever their bytes have in common.

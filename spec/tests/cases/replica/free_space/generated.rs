@@ -15,7 +15,7 @@ use paxos_consensus::replica::retained::RetainedState;
 use paxos_consensus::replica::snapshot::Arriving;
 use paxos_consensus::replica::snapshot_items::SnapshotKey;
 use paxos_consensus::trace::{Input, step};
-use paxos_rules::scopes::sequences::lists;
+use paxos_spec::rules::scopes::sequences::lists;
 use stateright::actor::{Command, Id};
 use std::time::Duration;
 
