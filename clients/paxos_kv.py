@@ -268,7 +268,7 @@ class KVStoreDict:
                     if unknown:  # A refusal covers this attempt only.
                         raise OutcomeUnknown(f"{unknown}; another attempt was refused: {own}") from unknown
                     raise _refusal(answer)
-                if own and status == 504 and request.headers and _says_session_ended(answer):
+                if own and status == 504 and request.headers and answer["code"] == "session_lost":
                     raise _SessionEnded(why)
                 # Any other answer may have come after the request was done. Proxies send some in a
                 # node's name, with any status.
@@ -1226,17 +1226,10 @@ def _parse(body: bytes) -> Any:
 def _own_error(answer: Any) -> str | None:
     """Returns the text of an error that a node itself sends: `{"error": TEXT, "code": WORD}`.
 
-    Nodes of the first release send no code, and no other field either. Whatever a proxy sends in a
-    node's name says nothing about the request.
+    Whatever a proxy sends in a node's name says nothing about the request.
     """
-    if not isinstance(answer, dict) or not isinstance(answer.get("error"), str):
-        return None
-    is_own = isinstance(answer["code"], str) if "code" in answer else len(answer) == 1
+    is_own = isinstance(answer, dict) and all(isinstance(answer.get(field), str) for field in ("error", "code"))
     return cast("str", answer["error"]) if is_own else None
-
-
-def _says_session_ended(answer: Any) -> bool:
-    return answer.get("code") == "session_lost" or "session is not open" in answer["error"]
 
 
 def _is_entry(answer: Any) -> bool:

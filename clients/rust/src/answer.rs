@@ -73,7 +73,7 @@ pub fn interpret(status: u16, body: Value, expected: fn(&Value) -> bool) -> Resu
         return Err(Failure::Declined(why));
     }
     // Another node may know the path.
-    if status == 404 && body.get("code").is_none_or(|code| code == "not_found") {
+    if status == 404 && body["code"] == "not_found" {
         let cause = if why.starts_with("this port") { "" } else { ", since this node runs another version" };
         return Err(Failure::Refused(format!("{why}{cause}")));
     }
@@ -84,19 +84,16 @@ pub fn interpret(status: u16, body: Value, expected: fn(&Value) -> bool) -> Resu
         // 408: the request arrived too slowly. 429: there were too many. Either may succeed later.
         503 | 408 | 429 => Failure::Refused(why),
         400..=499 => Failure::Usage(why),
-        // Nodes of the first release send no code.
-        504 if body["code"] == "session_lost" || why.contains("session is not open") => Failure::SessionLost(why),
+        504 if body["code"] == "session_lost" => Failure::SessionLost(why),
         504 => Failure::Unknown(why),
         _ => Failure::Unknown(format!("status {status}: {why}")),
     })
 }
 
 /// Returns the error text if `body` has the form of a node's error response:
-/// `{"error": TEXT, "code": WORD}`. Nodes of the first release send only the `error` field.
+/// `{"error": TEXT, "code": WORD}`.
 pub fn own_error(body: &Value) -> Option<&str> {
-    let fields = body.as_object()?;
-    let is_own = fields.get("code").map_or(fields.len() == 1, Value::is_string);
-    fields.get("error")?.as_str().filter(|_| is_own)
+    body["error"].as_str().filter(|_| body["code"].is_string())
 }
 
 /// Builds the error message for a response that is not from a node. It quotes the start of the
@@ -146,22 +143,20 @@ mod tests {
 
     #[test]
     fn a_status_is_trusted_only_if_the_body_comes_from_a_node() {
-        let error = json!({"error": "x"});
         let coded = json!({"error": "x", "code": "busy"});
         for (status, body, expected) in [
-            (503, &error, "refused"),
             (503, &coded, "refused"),
-            (408, &error, "refused"),
+            (408, &coded, "refused"),
             (429, &coded, "refused"),
             (503, &json!({"error": "x", "code": "wrong_address"}), "declined"),
-            (400, &error, "usage"),
+            (400, &coded, "usage"),
             (413, &coded, "usage"),
             (404, &coded, "usage"),
-            (404, &error, "refused"),
-            (504, &error, "unknown"),
+            (404, &json!({"error": "x", "code": "not_found"}), "refused"),
+            (504, &coded, "unknown"),
             (504, &json!({"error": "x", "code": "session_lost"}), "lost"),
-            (500, &error, "unknown"),
-            (502, &error, "unknown"),
+            (500, &coded, "unknown"),
+            (502, &coded, "unknown"),
             (409, &json!({"key": "k", "val": "", "ver": 1}), "conflict"),
             (200, &json!({"key": "k", "val": "", "ver": 1}), "done"),
             // Responses from proxies and other intermediaries.
@@ -174,6 +169,7 @@ mod tests {
             (413, &json!("<html>"), "unknown"),
             (429, &json!("slow down"), "unknown"),
             (503, &json!("upstream connect error"), "unknown"),
+            (503, &json!({"error": "Service Unavailable"}), "unknown"),
             (503, &json!({"message": "no healthy upstream"}), "unknown"),
             (503, &json!({"status": 503, "error": "Service Unavailable", "path": "/"}), "unknown"),
             (503, &json!({"code": 503, "error": "Service Unavailable"}), "unknown"),

@@ -20,9 +20,9 @@ struct Answer {
 
 const DONE: Answer = Answer { status: 200, body: r#"{"key":"k","val":"v","ver":1}"# };
 const CONFLICT: Answer = Answer { status: 409, body: r#"{"key":"k","val":"other","ver":1}"# };
-const UNKNOWN: Answer = Answer { status: 504, body: r#"{"error":"no answer in time"}"# };
-const BUSY: Answer = Answer { status: 503, body: r#"{"error":"busy"}"# };
-const FORBIDDEN: Answer = Answer { status: 403, body: r#"{"error":"forbidden"}"# };
+const UNKNOWN: Answer = Answer { status: 504, body: r#"{"error":"no answer in time","code":"outcome_unknown"}"# };
+const BUSY: Answer = Answer { status: 503, body: r#"{"error":"busy","code":"busy"}"# };
+const FORBIDDEN: Answer = Answer { status: 403, body: r#"{"error":"forbidden","code":"forbidden"}"# };
 const DECLINED: Answer = Answer { status: 503, body: r#"{"error":"not here","code":"wrong_address"}"# };
 /// Satisfies both a readiness check and a request to open or end a session.
 const READY_WITH_SESSION: Answer = Answer { status: 200, body: r#"{"session":"7.0","ready":true}"# };

@@ -46,8 +46,6 @@ pub(crate) fn print_versions(client: &Client) -> Result<(), Failure> {
     let mut rows = vec![["node", "address", "version", "level", "supports"].map(str::to_owned).to_vec()];
     for node in &nodes {
         let cells = match &node.status {
-            // The first release has no feature levels, and does not report its version.
-            Ok(status) if status["level"].is_null() => ["0.1.0", "0", "0"].map(str::to_owned),
             Ok(status) => [
                 status["version"].as_str().unwrap_or("-").to_owned(),
                 status["level"]["present"].to_string(),

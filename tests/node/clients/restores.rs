@@ -49,7 +49,7 @@ fn start_mock_node() -> String {
                 Some(MockAnswer { cluster_id, val, ver }) => {
                     (200, *cluster_id, json!({"key": "k", "val": val, "ver": ver}).to_string())
                 }
-                None => (403, None, json!({"error": "forbidden"}).to_string()),
+                None => (403, None, json!({"error": "forbidden", "code": "forbidden"}).to_string()),
             };
             let id = id.map(|id| format!("paxos-cluster-id: {id}\r\n")).unwrap_or_default();
             let length = body.len();

@@ -211,7 +211,8 @@ fn a_write_whose_answer_is_lost_is_sent_again_and_done_once() {
     // The outcome is also unknown if the node says so, or if a proxy answers in the node's place.
     // The proxy may already have passed the write on to the node.
     for (answer, body) in [
-        ("504 Gateway Timeout", r#"{"error": "no answer"}"#),
+        ("504 Gateway Timeout", r#"{"error": "no answer", "code": "outcome_unknown"}"#),
+        ("503 Service Unavailable", r#"{"error": "no upstream"}"#),
         ("502 Bad Gateway", "{}"),
         ("503 Service Unavailable", "upstream connect error"),
         ("413 Content Too Large", "<html>"),
@@ -326,7 +327,7 @@ fn a_permanently_refused_restore_does_not_suggest_resume() {
     until("a leader", || to.get(0, "k").filter(|answer| answer.status == 200));
     let failing_proxy = |status: &'static str, times: usize| {
         let writes = AtomicUsize::new(0);
-        let body = r#"{"error": "so it is"}"#;
+        let body = r#"{"error": "so it is", "code": "any"}"#;
         let length = body.len();
         start_proxy(&to.http_addresses[0], move |request| {
             if is_write(request) && writes.fetch_add(1, Ordering::Relaxed) < times {
