@@ -338,7 +338,10 @@ async fn renew_batch(
             }
         }
     }
-    Ok((allowed.into_values().flatten().collect(), whole_batch.err().map(Status::from)))
+    let answers = Vec::from_iter(allowed.into_values().flatten());
+    // The keys of the leases may have changed meanwhile, so that all parts were permitted.
+    let denial = whole_batch.err().filter(|_| answers.len() < batch.len());
+    Ok((answers, denial.map(Status::from)))
 }
 
 #[cfg(test)]

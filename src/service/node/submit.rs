@@ -368,7 +368,9 @@ impl Node {
         Ok(timeout_at(deadline + DEADLINE_GRACE_PERIOD, barrier).map(move |passed| match passed {
             Ok(Ok(applied)) => Ok(applied),
             Ok(Err(BarrierError::Refused(refusal))) => Err(explain_refusal(refusal, peer_disk_ids.as_deref())),
-            Ok(Err(BarrierError::Full)) => Err(store_full_error()),
+            // Not `StoreFull`: after "space exceeded", etcd's clients neither ask another node nor
+            // resume their watches.
+            Ok(Err(BarrierError::Full)) => Err(Error::read_failed("the node's disk is too full for it to catch up")),
             Ok(Err(BarrierError::Interrupted)) => Err(Error::read_failed(INTERRUPTED_MESSAGE)),
             Err(_) => Err(Error::read_failed(TIMED_OUT_MESSAGE)),
         }))

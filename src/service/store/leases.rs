@@ -71,7 +71,8 @@ impl Store {
     /// Renews leases in the memory of a quorum, without the log. Returns the TTL of each, or `None`
     /// if it must be passed to [`Store::renew_leases`]. That also reports every error.
     ///
-    /// The revision is the one that this node has applied.
+    /// The revision is the one that this node had applied before it asked. By the time of the
+    /// answer, it may have applied the end of a renewed lease.
     pub(crate) async fn renew_leases_in_memory(
         &self,
         context: &Context<'_>,
@@ -85,13 +86,14 @@ impl Store {
                 .check_permissions_early(context, Consistency::Linearizable, || vec![Required::WriteAny])
                 .await
                 .is_ok();
+        let revision = self.node.applied_revision();
         let mut ttls = vec![None; ids.len()];
         if may_ask {
             let renewed = self.lease_timers.renew_in_memory(context.caller.to_store_caller(), ids).await;
             ttls = renewed.into_iter().map(|lease| Some(lease?.ttl)).collect();
             metrics::counter!("paxos_lease_renewals_in_memory_total").increment(ttls.iter().flatten().count() as u64);
         }
-        WithRevision { revision: self.node.applied_revision(), repeated: false, value: ttls }
+        WithRevision { revision, repeated: false, value: ttls }
     }
 
     /// Whether the lease `id` is short enough to be renewed in memory. Returns `None` if this node
