@@ -35,7 +35,7 @@ const EXTERNAL_NAMES: &str = "ClientTLSInfo RESOURCE_EXHAUSTED INVALID_ARGUMENT 
     member/before-swap member/paxos.new member/abandoned-recovery member.paxos/member/before-swap member/before-recovery \
     data/dev 10.0.0.0/8";
 /// Names that no longer exist. Only the changelog may have them.
-const REMOVED_NAMES: &str = "initial_feature_level --initial-feature-level mode_of_scopes";
+const REMOVED_NAMES: &str = "initial_feature_level --initial-feature-level mode_of_scopes --costs";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
 const ROOTS: &str = "dev etc opt proc tmp usr var";
 

@@ -7,7 +7,7 @@ paxos_harness::replace_c_library!();
 const LAUNCHER: Launcher = Launcher { arguments: &["--exact", "seeds::launched_run", "--ignored"], is_verbose: false };
 
 /// Short runs, which together have most features and faults.
-const SEEDS: [u64; 7] = [2, 5, 7, 9, 12, 16, 110];
+const SEEDS: [u64; 8] = [9, 12, 14, 15, 25, 32, 41, 42];
 /// What those runs must count between them. Otherwise they have become less varied than intended.
 const REQUIRED_COUNTS: &[&str] = &[
     "sectors lost in a power cut",
@@ -25,9 +25,13 @@ const REQUIRED_COUNTS: &[&str] = &[
     "fresh reads",
     "writes sent twice",
     "writing transactions",
-    "answers compared with the reference model",
+    "generated calls: answered",
+    "generated calls: refused",
+    "generated calls: repeated",
+    "writes in doubt that were applied",
     "watches resumed at another node",
-    "events on streams with several watches",
+    "events of generated watches",
+    "timed failovers",
     "expiries with keys",
     "increments under a lock",
     "permissions tried",
@@ -36,8 +40,8 @@ const REQUIRED_COUNTS: &[&str] = &[
     "recoveries",
     "requests that had to be answered",
 ];
-const REPEATED_SEED: u64 = 9;
-const OTHER_SEED: u64 = 6;
+const REPEATED_SEED: u64 = 14;
+const OTHER_SEED: u64 = 12;
 
 #[test]
 #[ignore = "the other tests run this in a process of its own for each seed"]

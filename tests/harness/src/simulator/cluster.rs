@@ -80,6 +80,7 @@ pub(super) struct MemberState {
     pub(super) terminate: Option<oneshot::Sender<()>>,
     /// How many processes have ended. Their connections may never answer again.
     pub(super) ended_processes: u32,
+    pub(super) started_at: Duration,
     /// When the process last started, or was last paused.
     pub(super) interrupted_at: Duration,
     // How many faults of each kind are in force.
@@ -304,6 +305,7 @@ impl Cluster {
         let (terminate, terminated) = oneshot::channel();
         member.machine.boot();
         member.state().terminate = Some(terminate);
+        member.state().started_at = system::elapsed();
         member.state().interrupted_at = system::elapsed();
         let main = OnOneThread(Box::pin(self.main(member, arguments, SignalHandler::simulated(terminated))));
         // A process that is killed at a sync can still reach its end, with an error.
@@ -400,7 +402,7 @@ impl Cluster {
 }
 
 /// Creates the store of the initial member `index` as an earlier release would have, unless it has
-/// one. Its cluster then begins at `level`, and raises itself during the faults.
+/// one. Its cluster then begins at `level`, and raises itself.
 fn create_store_at_level(options: &Options, index: usize, level: u32) -> Option<()> {
     let data = &options.nodes[index].data;
     if level == NEWEST_LEVEL || data.join(STORE_FILE).exists() {

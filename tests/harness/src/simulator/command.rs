@@ -22,7 +22,7 @@ struct Cli {
     #[arg(long)]
     seed: Option<u64>,
     /// The largest number of runs.
-    #[arg(long, alias = "lives", default_value_t = usize::MAX, hide_default_value = true)]
+    #[arg(long, default_value_t = usize::MAX, hide_default_value = true)]
     runs: usize,
     /// The number of concurrent runs. The default is the number of CPUs.
     #[arg(long)]
@@ -39,9 +39,6 @@ struct Cli {
     /// Skips the seeds of all other kinds of runs.
     #[arg(long, value_enum)]
     focus: Option<Focus>,
-    /// The earlier name of `--focus capacity`.
-    #[arg(long, hide = true, conflicts_with = "focus")]
-    costs: bool,
 }
 
 /// The totals over all runs.
@@ -93,9 +90,8 @@ pub fn main() -> ExitCode {
     }
     let first = cli.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let threads = cli.threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-    let focus = cli.focus.or(cli.costs.then_some(Focus::Capacity));
     let seeds = (0..).map(|number| first.wrapping_add(number));
-    let seeds = seeds.filter(|seed| focus.is_none_or(|focus| focus == Focus::of_seed(*seed)));
+    let seeds = seeds.filter(|seed| cli.focus.is_none_or(|focus| focus == Focus::of_seed(*seed)));
     let seeds = Mutex::new(seeds.take(cli.runs));
     println!("seeds from {first} on");
     let begin = Instant::now();

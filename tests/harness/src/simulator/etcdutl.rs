@@ -1,5 +1,5 @@
-//! Writes the data directory that `etcdutl snapshot restore` makes of a snapshot, as far as
-//! `paxos-etcd` reads it. The suite `etcd` tests the real tool.
+//! Reads a snapshot in etcd's format, and writes the data directory that `etcdutl snapshot restore`
+//! makes of it, as far as `paxos-etcd` reads that. The suite `etcd` tests the real tool.
 
 use super::cluster::Member;
 use crate::workload::protobuf::{Message, message};
@@ -12,6 +12,7 @@ const PAGE_BYTES: usize = 4096;
 const HEADER_BYTES: usize = 16;
 /// Where a bbolt file has the number of the page that lists its buckets.
 const ROOT_PAGE_OFFSET: usize = 32;
+const BRANCH_PAGE: usize = 1;
 const CLUSTER_ID: i64 = 0xe7cd;
 
 // The kinds of records in etcd's write-ahead log.
@@ -60,12 +61,32 @@ fn read_leaf(db: &[u8], page: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
     (1..=number_at(page, 10, 2)).map(read_element).collect()
 }
 
+/// Returns the keys and values below a page, in order.
+fn read_tree(db: &[u8], page: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let bytes = &db[page * PAGE_BYTES..];
+    if number_at(bytes, 8, 2) != BRANCH_PAGE {
+        return read_leaf(db, page);
+    }
+    (1..=number_at(bytes, 10, 2))
+        .flat_map(|child| read_tree(db, number_at(bytes, child * HEADER_BYTES + 8, 8)))
+        .collect()
+}
+
+/// Returns the number of the root page of a bucket. Our snapshots have no inline buckets.
+fn find_bucket(db: &[u8], name: &str) -> usize {
+    let buckets = read_leaf(db, number_at(db, ROOT_PAGE_OFFSET, 8));
+    let (_, bucket) = buckets.iter().find(|(it, _)| it == name.as_bytes()).expect("a snapshot has all buckets");
+    number_at(bucket, 0, 8)
+}
+
+pub(super) fn read_bucket(db: &[u8], name: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
+    read_tree(db, find_bucket(db, name))
+}
+
 /// Adds `consistent_index` to the bucket `meta`. In our snapshots that bucket is one leaf with
 /// plenty of free space, and its other keys come later.
 fn set_applied_index(db: &mut [u8], index: i64) {
-    let buckets = read_leaf(db, number_at(db, ROOT_PAGE_OFFSET, 8));
-    let (_, bucket) = buckets.iter().find(|(name, _)| name == b"meta").expect("a snapshot has the bucket `meta`");
-    let page = number_at(bucket, 0, 8);
+    let page = find_bucket(db, "meta");
     let mut entries = read_leaf(db, page);
     entries.insert(0, (b"consistent_index".to_vec(), index.to_be_bytes().to_vec()));
     let mut elements = Vec::new();

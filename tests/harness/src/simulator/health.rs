@@ -18,6 +18,8 @@ const RECOVERY_ROUNDS: u32 = 30;
 const ELECTIONS_PER_RECOVERY: u32 = 2;
 /// How long the slowest link needs to deliver what the buffers of its connection hold.
 const LINK_DRAIN_TIME: Duration = Duration::from_secs(10);
+/// A process listens for clients after this time, unless its disk is slow.
+const START_TIME: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Which members can count towards a quorum.
@@ -116,13 +118,28 @@ impl Cluster {
         self.is_settled_at(member, Speed::Normal) && !self.leader().is_some_and(is_slow)
     }
 
+    /// Whether `member` has had to answer requests all the time since `time`.
+    pub(super) fn has_had_to_answer_since(&self, member: &Member, time: Duration) -> bool {
+        self.quiet_time() >= system::elapsed() - time + self.recovery_time(Speed::Normal) && self.must_answer_at(member)
+    }
+
+    /// Whether `member` has had no reason since `time` to stop serving its clients.
+    pub(super) fn has_served_since(&self, member: &Member, time: Duration) -> bool {
+        let state = member.state();
+        let has_started = state.node.is_some() && state.started_at + START_TIME < time;
+        has_started && member.machine.is_running() && state.terminate.is_some() && state.broken_disks == 0
+    }
+
     /// Waits for `answer` from `member` through all faults, as a client without a deadline does.
     /// The connection to `member` must be new.
     pub(super) async fn wait_without_deadline<T>(&self, member: &Member, answer: impl Future<Output = T>) -> Waited<T> {
         let ended_before = member.state().ended_processes;
         let give_up = async {
             let mut due_since = system::elapsed();
-            while member.is_current() && member.machine.is_running() && member.state().ended_processes == ended_before {
+            let is_there =
+                || member.is_current() && member.machine.is_running() && member.state().ended_processes == ended_before;
+            // After a violation, faults never end.
+            while is_there() && !journal::has_failed() {
                 if !self.must_answer_at(member) {
                     due_since = system::elapsed();
                 }
@@ -177,7 +194,7 @@ pub(super) async fn watch(cluster: &'static Cluster) {
             let have_links_drained = system::elapsed() - late_heartbeats_at >= election_time / 2;
             let is_due = leaderless.min(cluster.quiet_time()) >= election_time && have_links_drained;
             // A needed vote may also wait behind large values on a slow link.
-            let may_wait_for_values = cluster.plan.features.bulk.is_some()
+            let may_wait_for_values = cluster.plan.features.has_large_values()
                 && leaderless < election_time + 2 * LINK_DRAIN_TIME
                 && !cluster.is_in_healthy_quorum(member, Speed::Normal);
             if is_due

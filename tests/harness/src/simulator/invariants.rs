@@ -1,6 +1,7 @@
 //! Checks what nodes store, send and apply, whether or not a client would notice a violation.
 
 use super::cluster::{Cluster, MACHINES, Member};
+use super::requests::Timeline;
 use super::{journal, rules};
 use paxos::{MessageOf, StoredOf};
 use paxos_consensus::replica::ballot::{Ballot, Slot};
@@ -49,6 +50,7 @@ pub(super) struct Invariants {
     votes: BTreeMap<Slot, BTreeMap<Ballot, Votes>>,
     /// The settings of the latest state that any node has applied.
     pub(super) latest_settings: Option<Arc<Settings>>,
+    pub(super) timeline: Timeline,
     /// Set when the run goes on with new clusters, to which these records do not apply.
     pub(super) has_ended: bool,
 }
@@ -65,8 +67,13 @@ impl Invariants {
             unapplied: 0,
             votes: BTreeMap::new(),
             latest_settings: None,
+            timeline: Timeline::new(),
             has_ended: false,
         }
+    }
+
+    pub(super) fn begin_timeline(&mut self) {
+        self.timeline.begin(&self.states[&self.unapplied]);
     }
 
     /// Returns the voters of the first slot that no node has applied.
@@ -95,6 +102,7 @@ impl Invariants {
         }
         self.check_committed(machine, id, loaded);
         self.has_just_started[machine] = true;
+        self.timeline.note_applied(machine, 0);
     }
 
     fn check_committed(&mut self, machine: usize, id: Id, value: &Stored) {
@@ -135,6 +143,7 @@ impl Invariants {
     }
 
     fn check_applied(&mut self, machine: usize, state: &Executor<Mvcc>) {
+        self.timeline.note_applied(machine, state.machine.revision());
         if std::mem::replace(&mut self.applied[machine], state.applied) == state.applied {
             return;
         }
@@ -191,6 +200,7 @@ impl Invariants {
                 format_args!("m{machine} applies slot {slot} with the votes {votes:?}"),
             );
         };
+        self.timeline.apply(&chosen.entry);
         if let Some((later, _)) = since_quorum.find(|(_, it)| it.entry != chosen.entry) {
             let why = format!("slot {slot} was chosen in ballot {ballot}, but has another entry in ballot {later}");
             journal::violate(rules::AGREEMENT, why);

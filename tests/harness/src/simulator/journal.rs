@@ -12,7 +12,7 @@ use std::{io, panic};
 use tracing_subscriber::EnvFilter;
 
 /// Longer lines are cut off, because a state can take megabytes.
-const LINE_CHARS_MAX: usize = 1500;
+const LINE_CHARS_MAX: usize = 6000;
 
 /// A process has one run, and its log and its panic hook are global too.
 static JOURNAL: Mutex<Journal> = Mutex::new(Journal::new());
@@ -71,6 +71,15 @@ pub(super) fn violate(rule: &str, why: impl Display) {
 /// Returns the first line of the history that contains `phrase`.
 pub(super) fn find_line(phrase: &str) -> Option<String> {
     journal().lines.iter().find(|line| line.contains(phrase)).cloned()
+}
+
+pub(super) fn line_count() -> usize {
+    journal().lines.len()
+}
+
+/// Whether a node on `machine` has logged `phrase` after the first `count` lines of the history.
+pub(super) fn has_logged_since(count: usize, machine: usize, phrase: &str) -> bool {
+    journal().lines[count..].iter().any(|line| line.contains(phrase) && line.contains(&format!(" s  m{machine} ")))
 }
 
 pub(super) fn has_failed() -> bool {

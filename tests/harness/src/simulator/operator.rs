@@ -38,7 +38,7 @@ impl Operator {
 
     /// Calls `method` at any member until it succeeds, or fails with a message that has `or_says`:
     /// then an earlier attempt has succeeded.
-    async fn call_until_done(&mut self, method: &str, request: Message, or_says: &str) -> Option<Message> {
+    pub(super) async fn call_until_done(&mut self, method: &str, request: Message, or_says: &str) -> Option<Message> {
         let path = format!("/etcdserverpb.{method}");
         loop {
             let member = self.client.any_member();

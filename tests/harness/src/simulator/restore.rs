@@ -1,12 +1,12 @@
 //! Ends a run as after a disaster: recovers a cluster from one survivor, and restores a backup or
 //! an etcd snapshot into a new cluster. Each must have the keys of the old cluster.
 
+use super::clients::Client;
 use super::clients::monitoring::save_snapshot;
-use super::clients::{Client, reference_model};
 use super::cluster::{Arguments, MACHINES, Member};
 use super::operator::Operator;
 use super::plan::Binary;
-use super::{etcdutl, journal, rules};
+use super::{etcdutl, journal, requests, rules};
 use crate::workload::grpc::RANGE;
 use crate::workload::http::{Attempt, HttpRequest, Sender};
 use crate::workload::protobuf::{Message, message};
@@ -57,7 +57,10 @@ async fn check(client: &mut Client) -> Result<(), String> {
     if !client.sender.lines(source.client_address(), "/backup?format=2", 10_000, collect).await {
         return Err(format!("m{} gives no backup", source.index));
     }
-    let snapshot = save_snapshot(client).await.map_err(|failure| format!("there is no snapshot: {failure:?}"))?;
+    let saved_at = client.any_member();
+    let snapshot = save_snapshot(client, saved_at, TIMEOUT)
+        .await
+        .map_err(|failure| format!("there is no snapshot: {failure:?}"))?;
     cluster.invariants.lock().has_ended = true;
     for member in &cluster.members {
         member.set_arguments(None);
@@ -126,7 +129,7 @@ async fn read_keys(client: &mut Client, member: &Member) -> Result<Keys, String>
     loop {
         match client.call(member, RANGE, message().with(1, [0]).with(2, [0]), TIMEOUT).await {
             Ok(range) => {
-                let lasts = |record: &Message| record.number(6) == 0 || reference_model::is_own_key(&record.text(1));
+                let lasts = |record: &Message| record.number(6) == 0 || requests::is_lasting_lease(record.number(6));
                 let records = range.all(2).into_iter().filter(lasts).map(|record| (record.at(1).0, record));
                 return Ok(Keys { records: records.collect(), revision: range.revision() });
             }

@@ -4,9 +4,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 // What clients and operators see.
-pub const NEW_WATCH: &str = "a watch misses no write that was sent after its request arrived";
 pub const ANSWERED: &str = "with a healthy quorum, each request is done or refused in bounded time";
 pub const LEADER: &str = "a connected majority names a leader in bounded time";
+pub const FAILOVER: &str = "an ordinary failover takes about one election timeout";
+pub const FIRST_REQUEST: &str = "a request waits while its cluster forms or migrates";
 pub const VOTES: &str = "a member that has caught up votes";
 pub const ADMINISTRATION: &str = "once faults end, each change of members, users or the level completes";
 pub const KEEPS_QUORUM: &str = "a change of members that would lose the quorum is refused";
@@ -21,9 +22,11 @@ pub const FRESH_READS: &str = "a read sees every write that was answered before 
 pub const LOCAL_READS: &str = "local reads never go back";
 pub const OUTCOMES: &str = "a write is applied once if it is done, never if it is refused, and never twice";
 pub const EXACTLY_ONCE: &str = "a write that is retried safely is applied once";
-pub const WATCH_STREAMS: &str = "each watch of a stream gets its events once, in order and in time";
+pub const WATCHES: &str = "a watch gets the events from its start on once, in order and in time";
 pub const LONG_POLLS: &str = "a wait for a key ends with its next write, and not before";
-pub const REFERENCE_MODEL: &str = "calls are answered as by the reference model";
+pub const REFERENCE_STORE: &str = "calls are answered and refused as by the reference store";
+pub const CHANGES: &str = "each change of the store is one request or an expiry";
+pub const LEASE_PROMISES: &str = "a lease lasts its TTL from each acknowledged renewal";
 pub const PERMISSIONS: &str = "a user may do exactly what its roles allow";
 pub const DIAGNOSIS: &str = "the diagnosis notices a member that is down, and raises no false alarm";
 pub const NO_FALSE_COPY: &str = "no log says that a node runs on a copy of its disk unless it does";

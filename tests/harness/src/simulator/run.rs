@@ -6,12 +6,12 @@ use super::cluster::{Cluster, Member};
 use super::health::{self, Speed};
 use super::operator::Operator;
 use super::plan::Plan;
-use super::{Report, accidents, capacity, faults, journal, restore, rules, system};
+use super::{Report, accidents, capacity, failover, faults, journal, requests, restore, rules, system};
 use crate::checker::history::History;
 use crate::checker::{self, Verdict};
 use crate::workload::revisions::Workload;
 use crate::workload::{Load, keys};
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use paxos_runtime::host;
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -101,12 +101,19 @@ async fn run(cluster: &'static Cluster) -> Option<()> {
     cluster.start();
     let health = host::spawn(health::watch(cluster));
     let load = within(cluster, STEP_TIMEOUT, rules::PROGRESS, "the cluster has not formed", prepare(cluster)).await?;
+    let requests = OptionFuture::from(
+        cluster.plan.features.requests.map(|it| requests::prepare(Client::new(cluster, load, 8), it)),
+    );
+    let requests = within(cluster, STEP_TIMEOUT, rules::ADMINISTRATION, "users are not added", requests).await?;
     let workload: &Workload<'_> = Box::leak(Box::new(Workload::new(load)));
     let key_clients = Vec::from_iter((0..cluster.plan.features.key_clients).map(|it| host::spawn(keys::run(load, it))));
-    let other_clients = start_other_clients(cluster, load, workload);
+    let other_clients = start_other_clients(cluster, load, workload, requests);
     let writes_once = cluster.plan.features.single_writes;
     let single_writes = writes_once.then(|| host::spawn(clients::outcomes::run(Client::new(cluster, load, 6))));
 
+    if cluster.plan.features.timed_failover {
+        failover::run(Client::new(cluster, load, 9)).await;
+    }
     let operator = host::spawn(Operator { client: Client::new(cluster, load, 0) }.run());
     let disturb_and_recover = async {
         let at_expiry = clients::expiries::run(Client::new(cluster, load, 7));
@@ -155,6 +162,7 @@ async fn run(cluster: &'static Cluster) -> Option<()> {
         within(cluster, STEP_TIMEOUT, rules::PROGRESS, "the nodes have not all written and agreed", converge).await;
     }
     check_histories(cluster, load, workload, &history);
+    requests.inspect(|requests| requests.check());
     health.abort();
     if cluster.plan.features.backups && !journal::has_failed() {
         let restore = restore::run(Client::new(cluster, load, 2));
@@ -176,6 +184,7 @@ async fn prepare(cluster: &'static Cluster) -> &'static Load {
     };
     let load = new_load(None);
     let mut client = Client::new(cluster, load, 3);
+    join_all(cluster.current_members().map(|member| clients::probes::first_read(client.fork(), member))).await;
     write_at_each_member(&mut client).await;
     // A lost disk can be detected only once the log has recorded it.
     until(|| cluster.settings().is_none_or(|settings| settings.registered.len() == cluster.plan.members)).await;
@@ -195,6 +204,7 @@ fn start_other_clients(
     cluster: &'static Cluster,
     load: &'static Load,
     workload: &'static Workload<'_>,
+    requests: Option<&'static requests::Shared>,
 ) -> Vec<JoinHandle<()>> {
     let features = &cluster.plan.features;
     let mut numbers = 10..;
@@ -222,15 +232,7 @@ fn start_other_clients(
     if let Some(bulk) = features.bulk {
         (0..bulk.clients).for_each(|_| tasks.push(host::spawn(clients::bulk::run(client(), bulk))));
     }
-    if features.new_watches {
-        tasks.push(host::spawn(clients::new_watches::run(client())));
-    }
-    if features.watch_streams {
-        tasks.push(host::spawn(clients::watch_streams::run(client(), client())));
-    }
-    if features.reference_model {
-        tasks.push(host::spawn(clients::reference_model::run(client())));
-    }
+    tasks.extend(requests.into_iter().flat_map(|requests| requests.start(&mut client)));
     if features.sessions {
         for member in cluster.current_members() {
             tasks.push(host::spawn(clients::sessions::run(client(), member)));

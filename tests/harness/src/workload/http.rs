@@ -77,6 +77,8 @@ impl OpenResponse {
         let mut response = OpenResponse { status: 0, revision: None, remaining: None, stream };
         let status_line = response.read_line().await?;
         response.status = status_line.split(' ').nth(1).and_then(|it| it.parse().ok()).ok_or_else(invalid)?;
+        // This status has neither a body nor a length.
+        response.remaining = (response.status == 304).then_some(0);
         while let Some((name, value)) = response.read_line().await?.split_once(": ") {
             match &*name.to_lowercase() {
                 "content-length" => response.remaining = value.parse().ok(),
@@ -212,11 +214,16 @@ impl Sender {
         }
     }
 
-    /// Calls `line` with the status and each line of the answer to a `GET`, until it returns false,
-    /// the answer ends or breaks off, or `wait` has passed.
-    pub async fn stream(&self, to: SocketAddr, path: &str, wait: Duration, mut line: impl FnMut(u16, &str) -> bool) {
+    /// Calls `line` with the status and each line of the answer to `request`, until it returns
+    /// false, the answer ends or breaks off, or `wait` has passed.
+    pub async fn stream(
+        &self,
+        to: SocketAddr,
+        request: HttpRequest<'_>,
+        wait: Duration,
+        mut line: impl FnMut(u16, &str) -> bool,
+    ) {
         let deadline = Instant::now() + wait;
-        let request = HttpRequest::new("GET", path, "");
         if let Ok(mut response) = self.open(to, request, &[], wait.as_millis() as u64, deadline).await {
             let status = response.status;
             let _ = timeout_at(deadline, response.for_each_line(|text| line(status, text))).await;

@@ -27,6 +27,8 @@ const LISTED_PREFIXES: [&str; 3] = ["counted-", "versioned-", "pair-"];
 /// The prefix of keys that only make the state larger. Nobody reads them, so they are left out of
 /// the history.
 pub const FILLER_PREFIX: &str = "filling-";
+/// The prefix of the keys of the simulator's generated requests, which have a judge of their own.
+pub const GENERATED_PREFIX: &str = "~";
 /// How long a client repeats a write in its session before it gives up.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 /// The maximum number of local reads that a client directs at a node after finding it down. These
@@ -78,8 +80,9 @@ pub async fn fetch_backup(load: &Load, sender: &Sender, node: usize, ms: u64) ->
                 end = Some(checksum.to_owned());
             } else if line["slot"].is_u64() {
                 head = Some((line["slot"].as_u64(), line["floor"].as_u64()));
-            } else if let Some(key) =
-                line["key"].as_str().filter(|key| ![FILLER_PREFIX, PREFIX].iter().any(|it| key.starts_with(it)))
+            } else if let Some(key) = line["key"]
+                .as_str()
+                .filter(|key| ![FILLER_PREFIX, GENERATED_PREFIX, PREFIX].iter().any(|it| key.starts_with(it)))
             {
                 match entry(&line) {
                     Some(entry) => drop(entries.insert(key.to_owned(), entry)),

@@ -7,20 +7,31 @@ use mutant_patch::joined::SWITCH;
 use mutant_patch::table::Run;
 use paxos_harness::faults::{Settings, moving};
 use paxos_harness::replay;
-use std::fs;
-use std::path::Path;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Instant;
+use std::{fs, io};
+
+/// Describes the one of `failures` that has the mutant's verdict. If none has, prints another.
+fn describe_expected_failure(mutant: &Mutant, seed: u64, failures: &[String]) -> Option<String> {
+    let expected = failures.iter().find(|why| mutant.verdict == ANY || why.contains(&mutant.verdict));
+    if let (None, Some(other)) = (expected, failures.first()) {
+        println!("    seed {seed}: found, but not by {:?}: {other:.300}", mutant.verdict);
+    }
+    expected.map(|why| format!("found with seed {seed}: {why:.300}"))
+}
 
 /// Moves a cluster with the mutant to other nodes, or lets it have `accidents`, until a verdict
 /// refutes it.
-fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant, accidents: Option<&str>) -> Result<String, String> {
+fn by_moves(cli: &Cli, node: &Path, mutant: &Mutant, accidents: Option<&str>) -> Result<String, String> {
     for seed in 1..=cli.runs {
         let settings = moving::Settings {
             seed,
             times: 4,
             accidents: accidents.map(str::to_owned),
             clients: 6,
-            node: programs.join("node"),
+            node: node.to_owned(),
             check: None,
             prints_steps: false,
         };
@@ -28,29 +39,42 @@ fn by_moves(cli: &Cli, programs: &Path, mutant: &Mutant, accidents: Option<&str>
             Ok(report) => report.failures(),
             Err(why) => return Err(format!("NOT CHECKED: {why}")),
         };
-        if let Some(why) = found.iter().find(|why| mutant.verdict == ANY || why.contains(&mutant.verdict)) {
-            return Ok(format!("found with seed {seed}: {}", why.chars().take(300).collect::<String>()));
+        if let Some(found) = describe_expected_failure(mutant, seed, &found) {
+            return Ok(found);
         }
     }
     Err(format!("SURVIVED {} runs of 4 rounds", cli.runs))
 }
 
+/// Writes a script that becomes `node`, with the mutant `joined_as` switched on.
+fn node_with_mutant(programs: &Path, joined_as: usize) -> io::Result<PathBuf> {
+    let path = programs.join("node-with-mutant");
+    fs::write(&path, format!("#!/bin/sh\n{SWITCH}={joined_as} exec \"${{0%/*}}/node\" \"$@\"\n"))?;
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
+    Ok(path)
+}
+
 /// Runs nodes built from the mutant under load and injected faults, one seed after another, until a
 /// run fails with the message that is expected for this mutant (its `verdict`). If the mutant
 /// has the key `run`, runs that stress test instead.
-pub(crate) fn by_fault_injection(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+pub(crate) fn by_fault_injection(
+    cli: &Cli,
+    programs: &Path,
+    mutant: &Mutant,
+    joined_as: usize,
+) -> Result<String, String> {
+    let node = node_with_mutant(programs, joined_as).map_err(|error| format!("NOT CHECKED: {error}"))?;
     if let Some(run) = mutant.entry.run {
-        return by_moves(cli, programs, mutant, (run == Run::Accidents).then(|| mutant.faults()));
+        return by_moves(cli, &node, mutant, (run == Run::Accidents).then(|| mutant.faults()));
     }
     for seed in 1..=cli.runs {
-        let node = programs.join("node");
         let logcat = programs.join("logcat");
         let settings = Settings {
             seed,
             seconds: cli.seconds(),
             nodes: 3,
             clients: 12,
-            node,
+            node: node.clone(),
             logcat,
             check: None,
             namespaces: false,
@@ -64,13 +88,8 @@ pub(crate) fn by_fault_injection(cli: &Cli, programs: &Path, mutant: &Mutant) ->
             // Nothing was checked, so the mutant was not found.
             Err(why) => return Err(format!("NOT CHECKED: {why}")),
         };
-        let shorten = |why: &String| why.chars().take(300).collect::<String>();
-        let named = found.iter().find(|why| mutant.verdict == ANY || why.contains(&mutant.verdict));
-        if let Some(why) = named {
-            return Ok(format!("found with seed {seed}: {}", shorten(why)));
-        }
-        if let Some(other) = found.first() {
-            println!("    seed {seed}: found, but not by {:?}: {}", mutant.verdict, shorten(other));
+        if let Some(found) = describe_expected_failure(mutant, seed, &found) {
+            return Ok(found);
         }
     }
     Err(format!("SURVIVED {} runs of {} s", cli.runs, cli.seconds()))
@@ -80,30 +99,39 @@ pub(crate) fn by_fault_injection(cli: &Cli, programs: &Path, mutant: &Mutant) ->
 /// the mutant in a program that has several.
 pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant, joined_as: usize) -> Result<String, String> {
     let rule = if mutant.verdict == ANY { "" } else { &mutant.verdict };
-    let mut simulate = Command::new(programs.join("simulate"));
-    simulate.env(SWITCH, joined_as.to_string()).args(mutant.focus().map(|focus| format!("--focus={focus}")));
-    simulate.args(["--seed", "1", "--rule", rule, "--seconds"]).arg(cli.seconds().to_string());
-    let output = simulate.output().map_err(|error| format!("NOT CHECKED: {error}"))?;
-    let printed = String::from_utf8_lossy(&output.stdout);
-    let failures = Vec::from_iter(printed.lines().filter(|it| it.starts_with("seed ") && it.contains(": violated: ")));
-    let summary =
-        printed.lines().find_map(|line| Some(line.split_once(" in ").filter(|_| line.contains(" runs in "))?.0));
-    let summary = summary.unwrap_or("no runs");
-    match failures.iter().find(|why| why.contains(rule)) {
-        Some(why) if joined_as != 0 && fails_without_mutant(programs, why)? => {
-            Err(format!("NOT CHECKED: the run also fails without the mutant: {why:.300}"))
+    let begin = Instant::now();
+    let mut first_seed = 1;
+    loop {
+        let seconds = cli.seconds().saturating_sub(begin.elapsed().as_secs());
+        let mut simulate = Command::new(programs.join("simulate"));
+        simulate.env(SWITCH, joined_as.to_string()).args(mutant.focus().map(|focus| format!("--focus={focus}")));
+        simulate.args([format!("--seed={first_seed}"), format!("--rule={rule}"), format!("--seconds={seconds}")]);
+        let output = simulate.output().map_err(|error| format!("NOT CHECKED: {error}"))?;
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let failures =
+            Vec::from_iter(printed.lines().filter(|it| it.starts_with("seed ") && it.contains(": violated: ")));
+        let summary =
+            printed.lines().find_map(|line| Some(line.split_once(" in ").filter(|_| line.contains(" runs in "))?.0));
+        let summary = format!("{} from seed {first_seed} on", summary.unwrap_or("no runs"));
+        let why = match failures.iter().find(|why| why.contains(rule)) {
+            Some(why) => why,
+            None if failures.is_empty() => return Err(format!("SURVIVED {summary}")),
+            None => return Err(format!("found, but not by {rule:?}, in {summary}: {:.300}", failures[0])),
+        };
+        let seed = why.trim_start_matches("seed ").split(':').next().and_then(|seed| seed.parse().ok());
+        let seed: u64 = seed.ok_or_else(|| format!("NOT CHECKED: no seed in {why:.300}"))?;
+        if joined_as == 0 || !fails_without_mutant(programs, seed)? {
+            return Ok(format!("found in {summary}: {why:.300}"));
         }
-        Some(why) => Ok(format!("found in {summary}: {why:.300}")),
-        None if failures.is_empty() => Err(format!("SURVIVED {summary}")),
-        None => Err(format!("found, but not by {rule:?}, in {summary}: {:.300}", failures[0])),
+        println!("    this run also fails without the mutant: {why:.300}");
+        first_seed = seed + 1;
     }
 }
 
-/// Repeats the run that `failure` reports, with all mutants of the program switched off.
-fn fails_without_mutant(programs: &Path, failure: &str) -> Result<bool, String> {
-    let seed = failure.trim_start_matches("seed ").split(':').next().unwrap_or_default();
+/// Repeats the run of `seed`, with all mutants of the program switched off.
+fn fails_without_mutant(programs: &Path, seed: u64) -> Result<bool, String> {
     let mut simulate = Command::new(programs.join("simulate"));
-    let output = simulate.env(SWITCH, "0").args(["--seed", seed, "--runs", "1"]).output();
+    let output = simulate.env(SWITCH, "0").args(["--seed", &seed.to_string(), "--runs", "1"]).output();
     Ok(!output.map_err(|error| format!("NOT CHECKED: {error}"))?.status.success())
 }
 

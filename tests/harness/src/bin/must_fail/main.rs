@@ -5,7 +5,7 @@
 //! ```bash
 //! cargo must-fail                        # all mutants, in under an hour
 //! cargo must-fail reply-before-commit    # one mutant, by its name
-//! cargo must-fail --by simulation        # by simulation, in one build
+//! cargo must-fail --by simulation        # by simulation
 //! cargo must-fail --by round-trip        # by replaying counterexamples of `check` in a node
 //! ```
 //!
@@ -61,7 +61,6 @@ enum By {
     /// Fault injection into real processes, as by `cargo soak`.
     Fire,
     /// Simulated runs, as by `cargo simulate`.
-    #[value(alias = "costs")]
     Simulation,
     /// A counterexample of `check`, which the loop of the mutant repeats.
     RoundTrip,
@@ -85,17 +84,19 @@ impl By {
         }
     }
 
+    /// `joined_as` selects the mutant in programs that have several, and is 0 in others.
     fn find(
         self,
         cli: &Cli,
-        build_directory: &MutantWorkspace,
+        copy: &Path,
         programs: &Path,
         mutant: &Mutant,
+        joined_as: usize,
     ) -> Result<String, String> {
         match self {
-            By::Fire => detect::by_fault_injection(cli, programs, mutant),
-            By::Simulation => detect::by_simulation(cli, programs, mutant, 0),
-            By::RoundTrip => detect::by_round_trip(build_directory.copy(), programs, mutant),
+            By::Fire => detect::by_fault_injection(cli, programs, mutant, joined_as),
+            By::Simulation => detect::by_simulation(cli, programs, mutant, joined_as),
+            By::RoundTrip => detect::by_round_trip(copy, programs, mutant),
         }
     }
 }
@@ -114,15 +115,20 @@ fn replaced_bodies(mutant: &Mutant, root: &Path) -> Option<Vec<Bodies>> {
     mutant.entry.changes(root).ok()?.into_iter().map(Bodies::of).collect()
 }
 
-/// Builds one simulator that has all `mutants`, which are numbered from 1.
-fn build_joined(build_directory: &MutantWorkspace, mutants: &[&Mutant], root: &Path) -> Result<PathBuf, String> {
+/// Builds the programs of `by` with all `mutants`, which are numbered from 1.
+fn build_joined(
+    build_directory: &MutantWorkspace,
+    by: By,
+    mutants: &[&Mutant],
+    root: &Path,
+) -> Result<PathBuf, String> {
     let bodies = Vec::from_iter(mutants.iter().filter_map(|mutant| replaced_bodies(mutant, root)));
     let numbered = Vec::from_iter((1..).zip(bodies.iter().map(Vec::as_slice)));
     let read =
         |file: &Path| fs::read_to_string(root.join(file)).map_err(|error| format!("{}: {error}", file.display()));
     let change = |(file, after): (PathBuf, String)| Ok(Change { before: read(&file)?, file, after });
     let changes: Result<Vec<Change>, String> = join(&numbered, read)?.into_iter().map(change).collect();
-    build(build_directory, &changes?, By::Simulation.programs())
+    build(build_directory, &changes?, by.programs())
 }
 
 /// Runs `find` for `mutant`, and prints the outcome. Returns whether the mutant was found.
@@ -160,20 +166,21 @@ fn main() -> ExitCode {
         }
     };
     let chosen = all.iter().filter(|mutant| cli.names.is_empty() || cli.names.contains(&mutant.entry.name));
-    // A build takes far longer than the simulation needs to find a mutant.
-    let is_simulated = cli.by == By::Simulation;
-    let (joined, alone): (Vec<_>, Vec<_>) = chosen.partition(|it| is_simulated && replaced_bodies(it, root).is_some());
+    // A build takes longer than most mutants need to show.
+    let can_join = |mutant: &&Mutant| cli.by != By::RoundTrip && replaced_bodies(mutant, root).is_some();
+    let (joined, alone): (Vec<_>, Vec<_>) = chosen.partition(can_join);
+    let copy = build_directory.copy();
     let mut found = 0;
     if !joined.is_empty() {
-        let programs = build_joined(&build_directory, &joined, root);
+        let programs = build_joined(&build_directory, cli.by, &joined, root);
         for (number, mutant) in (1..).zip(&joined) {
-            found += usize::from(report(mutant, || detect::by_simulation(&cli, &programs.clone()?, mutant, number)));
+            found += usize::from(report(mutant, || cli.by.find(&cli, copy, &programs.clone()?, mutant, number)));
         }
     }
     for mutant in &alone {
         found += usize::from(report(mutant, || {
             let programs = build(&build_directory, &mutant.entry.changes(root)?, cli.by.programs())?;
-            cli.by.find(&cli, &build_directory, &programs, mutant)
+            cli.by.find(&cli, copy, &programs, mutant, 0)
         }));
     }
     let survived = joined.len() + alone.len() - found;

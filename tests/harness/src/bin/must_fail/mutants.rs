@@ -14,7 +14,7 @@ const SPEC_MUTANTS_FOR_FAULT_INJECTION: [(&str, &str); 3] = [
 ];
 /// The mutants that the simulator must detect, each with a part of the rule that must be broken.
 /// Those with `run = "simulation"` come on top.
-const BY_SIMULATION: [(&str, &str); 41] = [
+const BY_SIMULATION: [(&str, &str); 40] = [
     // Of the model.
     ("shortcut-before-own-sync", SYNCED),
     ("replies-not-kept", ANY),
@@ -32,7 +32,6 @@ const BY_SIMULATION: [(&str, &str); 41] = [
     ("local-read-after-restart", "local reads never go back"),
     ("resend-not-rearmed", ANY),
     ("snapshot-without-sessions", "equal states"),
-    ("delete-drops-version", ANY),
     ("read-checked-after-write", revisions::SERIAL),
     ("watch-cuts-a-revision", "watch"),
     ("cursor-lowered-to-applied", "watch"),

@@ -83,7 +83,7 @@ async fn write(client: &mut Client, member: &Member, counter: &Counter) -> bool 
 /// Reads the counter in one of the linearizable ways. The answer must show `written`.
 async fn read(mut client: Client, member: &Member, written: Write) {
     let has_revisions = written.revision > 0;
-    let is_small = client.cluster.plan.features.bulk.is_none();
+    let is_small = !client.cluster.plan.features.has_large_values();
     let get = message().with(1, key());
     let shows_version = |entry: &Value| entry["ver"].as_u64() >= Some(written.version);
     let is_older = message().with_number(1, 2).with_number(2, 2).with(3, key()).with_number(6, written.revision);

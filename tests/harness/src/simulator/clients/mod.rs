@@ -8,25 +8,24 @@ pub(super) mod fresh_reads;
 pub(super) mod locks;
 pub(super) mod long_polls;
 pub(super) mod monitoring;
-pub(super) mod new_watches;
 pub(super) mod outcomes;
 pub(super) mod permissions;
 pub(super) mod probes;
-pub(super) mod reference_model;
 pub(super) mod retries;
 pub(super) mod sessions;
-pub(super) mod watch_streams;
 
 use super::cluster::{Cluster, MACHINES, Member};
 use crate::random::Random;
 use crate::workload::Load;
-use crate::workload::grpc::{Call, CallStream, Connections, Failure};
+use crate::workload::grpc::{Call, CallStream, Connections, Failure, code};
 use crate::workload::http::{Attempt, HttpRequest, Sender};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::Message;
 use std::ops::Range;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client of both APIs, with the administrator's permissions.
 pub(super) struct Client {
@@ -116,11 +115,42 @@ impl Client {
 
     /// Opens a streaming call, and sends its first request.
     pub(super) async fn open(&mut self, at: &Member, path: &str, request: Message) -> Result<CallStream, Failure> {
-        self.close_dead_connection(at);
-        let call = Call { to: at.client_address(), path, token: self.sender.token(), timeout: Duration::from_secs(1) };
-        let mut stream = self.connections.open(call).await?;
+        let mut stream = self.open_silently(at, path).await?;
         stream.send(request);
         Ok(stream)
+    }
+
+    pub(super) async fn open_silently(&mut self, at: &Member, path: &str) -> Result<CallStream, Failure> {
+        self.close_dead_connection(at);
+        let call = Call { to: at.client_address(), path, token: self.sender.token(), timeout: CONNECT_TIMEOUT };
+        self.connections.open(call).await
+    }
+
+    /// Opens a connection for this client and its forks, if the member is up.
+    pub(super) async fn connect(&mut self, at: &Member) {
+        self.close_dead_connection(at);
+        let _ = timeout(CONNECT_TIMEOUT, self.connections.connect(at.client_address())).await;
+    }
+
+    /// Makes a call with a stream of responses, and passes each to `handle`. Each must arrive
+    /// within `wait`.
+    pub(super) async fn receive_all(
+        &mut self,
+        at: &Member,
+        path: &str,
+        request: Message,
+        wait: Duration,
+        mut handle: impl FnMut(Message),
+    ) -> Result<(), Failure> {
+        let mut stream = self.open(at, path, request).await?;
+        stream.close_sending();
+        loop {
+            match timeout(wait, stream.next()).await.unwrap_or(Err(Failure::Lost)) {
+                Ok(response) => handle(response),
+                Err(end) if end.has_code(code::OK) => return Ok(()),
+                Err(failure) => return Err(failure),
+            }
+        }
     }
 
     pub(super) async fn send(&self, at: &Member, request: HttpRequest<'_>, timeout: Duration) -> Attempt {

@@ -9,7 +9,6 @@ use crate::workload::http::{Attempt, HttpRequest};
 use crate::workload::protobuf::{Message, message};
 use sha2::{Digest, Sha256};
 use std::time::Duration;
-use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -106,7 +105,9 @@ async fn compare_stream_with_range(client: &mut Client, member: &Member) -> Resu
     let range = client.call(member, RANGE, all_keys(), TIMEOUT).await?;
     let request = all_keys().with_number(4, range.revision());
     let mut streamed = Vec::new();
-    receive_all(client, "/etcdserverpb.KV/RangeStream", request, |part| streamed.extend(part.at(1).all(2))).await?;
+    let other = client.any_member();
+    let collect = |part: Message| streamed.extend(part.at(1).all(2));
+    client.receive_all(other, "/etcdserverpb.KV/RangeStream", request, TIMEOUT, collect).await?;
     if streamed != range.all(2) {
         let why = format!("RangeStream and Range show different keys at revision {}", range.revision());
         journal::violate(rules::VALID_ANSWERS, why);
@@ -129,29 +130,15 @@ async fn compare_gateway_with_range(client: &mut Client, member: &Member) -> Res
     Ok(())
 }
 
-/// Makes a call with a stream of responses at any member, and passes each to `handle`.
-async fn receive_all(
-    client: &mut Client,
-    path: &str,
-    request: Message,
-    mut handle: impl FnMut(Message),
-) -> Result<(), Failure> {
-    let member = client.any_member();
-    let mut stream = client.open(member, path, request).await?;
-    stream.close_sending();
-    loop {
-        match timeout(TIMEOUT, stream.next()).await.unwrap_or(Err(Failure::Lost)) {
-            Ok(response) => handle(response),
-            Err(end) if end.has_code(code::OK) => return Ok(()),
-            Err(failure) => return Err(failure),
-        }
-    }
-}
-
 /// Saves a snapshot as `etcdctl snapshot save` does. It must end with the SHA-256 of its bytes.
-pub(in crate::simulator) async fn save_snapshot(client: &mut Client) -> Result<Vec<u8>, Failure> {
+pub(in crate::simulator) async fn save_snapshot(
+    client: &mut Client,
+    at: &Member,
+    wait: Duration,
+) -> Result<Vec<u8>, Failure> {
     let mut file = Vec::new();
-    receive_all(client, "/etcdserverpb.Maintenance/Snapshot", message(), |part| file.extend(part.at(3).0)).await?;
+    let collect = |part: Message| file.extend(part.at(3).0);
+    client.receive_all(at, "/etcdserverpb.Maintenance/Snapshot", message(), wait, collect).await?;
     let (contents, hash) = file.split_at(file.len().saturating_sub(Sha256::output_size()));
     if Sha256::digest(contents)[..] != *hash {
         journal::violate(rules::RESTORE, format_args!("a snapshot of {} bytes has a wrong hash", file.len()));
@@ -163,7 +150,8 @@ pub(in crate::simulator) async fn save_snapshot(client: &mut Client) -> Result<V
 pub(in crate::simulator) async fn take_snapshots(mut client: Client) {
     while !client.load.has_ended() {
         client.pause(2000..10_000).await;
-        if save_snapshot(&mut client).await.is_err() {
+        let member = client.any_member();
+        if save_snapshot(&mut client, member, TIMEOUT).await.is_err() {
             client.disconnect();
         }
     }

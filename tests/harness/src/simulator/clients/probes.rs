@@ -27,6 +27,21 @@ pub(in crate::simulator) async fn run(mut client: Client, member: &'static Membe
     }
 }
 
+/// Reads at an initial member as soon as it listens. No fault delays the cluster, so the read must
+/// wait until that serves.
+pub(in crate::simulator) async fn first_read(mut client: Client, member: &Member) {
+    let timeout = client.cluster.recovery_time(Speed::Normal);
+    loop {
+        match client.call(member, RANGE, message().with(1, "first"), timeout).await {
+            Ok(_) => return,
+            Err(Failure::NotSent) => client.pause(1..10).await,
+            Err(failure) => {
+                return journal::violate(rules::FIRST_REQUEST, format_args!("m{}: {failure:?}", member.index));
+            }
+        }
+    }
+}
+
 /// Makes a call. If `member` must answer throughout, the call must be done, or be refused for lack
 /// of space.
 pub(super) async fn call_in_time(
@@ -37,10 +52,9 @@ pub(super) async fn call_in_time(
 ) -> Result<Message, Failure> {
     let cluster = client.cluster;
     let began = system::elapsed();
-    let was_due = cluster.must_answer_at(member);
     let result = client.call(member, path, request, cluster.recovery_time(Speed::Normal)).await;
     let took = system::elapsed() - began;
-    if !was_due || cluster.quiet_time() < took || !cluster.must_answer_at(member) {
+    if !cluster.has_had_to_answer_since(member, began) {
         return result;
     }
     journal::count("requests that had to be answered");

@@ -34,6 +34,42 @@ impl Bulk {
     }
 }
 
+/// The clients whose requests are generated.
+#[derive(Clone, Copy, Debug)]
+pub struct Requests {
+    /// The longest usual pause between two batches of calls.
+    pub pause_ms_max: u64,
+    pub value_bytes_max: u64,
+    /// Then the native API needs base64.
+    pub has_binary_values: bool,
+    pub compacts: bool,
+    /// How often a backup or a snapshot is taken when its turn comes.
+    pub backup_percent: u64,
+    /// The numbers of streams that are open at a time.
+    pub watchers: u64,
+    pub renewers: u64,
+}
+
+impl Requests {
+    pub(super) fn draw(random: &mut Random) -> Requests {
+        let (value_bytes_max, pause_ms_max) =
+            *random.pick(&[(40, 100), (40, 300), (40, 1000), (5000, 100), (20_000, 300), (600_000, 1000)]);
+        Requests {
+            pause_ms_max,
+            value_bytes_max,
+            has_binary_values: random.percent(30),
+            compacts: random.percent(30),
+            backup_percent: *random.pick(&[0, 20, 100]),
+            watchers: *random.pick(&[1, 2, 4, 8]),
+            renewers: *random.pick(&[0, 1, 3]),
+        }
+    }
+
+    pub fn has_large_values(self) -> bool {
+        self.value_bytes_max > 100_000
+    }
+}
+
 /// A step of the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
@@ -76,8 +112,7 @@ pub struct Features {
     pub pause_factor: u32,
     pub users: bool,
     pub lock_clients: u64,
-    /// Whether a client opens watches and writes their keys a moment later.
-    pub new_watches: bool,
+    pub requests: Option<Requests>,
     /// Whether each write of a counter is followed by reads at other members.
     pub fresh_reads: bool,
     /// Whether a client writes many keys once each, and waits for the answers through all faults.
@@ -85,15 +120,13 @@ pub struct Features {
     /// Whether a client sends each write to two members, and retries it until it is answered.
     pub retries: bool,
     pub long_polls: bool,
-    /// Whether a client keeps many watches on one stream.
-    pub watch_streams: bool,
-    /// Whether a client compares all options of etcd's calls with a reference model.
-    pub reference_model: bool,
     /// Whether each member has a client that renews many leases on one stream, and must lose none.
     /// Only disks may have faults then.
     pub sessions: bool,
     /// Whether a client injects a fault whenever its lease is about to expire.
     pub faults_at_expiry: bool,
+    /// Whether the leader fails once before all other faults, to time the failover.
+    pub timed_failover: bool,
     pub monitoring: bool,
     pub bulk: Option<Bulk>,
     /// Whether snapshots are taken, and the run ends with a restore and a recovery.
@@ -141,13 +174,12 @@ impl Features {
             pause_factor: *random.pick(&[3, 10, 10, 30]),
             users: random.percent(30),
             lock_clients,
-            new_watches: binary == Binary::PaxosEtcd && random.percent(40),
+            requests: random.percent(70).then(|| Requests::draw(random)),
             fresh_reads: random.percent(30),
             single_writes: random.percent(50),
             retries: random.percent(30),
             long_polls: random.percent(30),
-            watch_streams: random.percent(40),
-            reference_model: random.percent(40),
+            timed_failover: random.percent(30),
             sessions: false,
             faults_at_expiry: false,
             monitoring: random.percent(40),
@@ -170,12 +202,15 @@ impl Features {
             single_writes: true,
             retries: random.percent(70),
             long_polls: random.percent(20),
-            watch_streams: random.percent(20),
-            reference_model: random.percent(20),
-            new_watches: random.percent(20),
+            requests: random.percent(60).then(|| Requests::draw(random)),
+            timed_failover: random.percent(30),
             accident: Accident::draw(random),
             ..Features::default()
         }
+    }
+
+    pub fn has_large_values(&self) -> bool {
+        self.bulk.is_some() || self.requests.is_some_and(Requests::has_large_values)
     }
 }
 

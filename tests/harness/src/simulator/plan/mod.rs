@@ -9,7 +9,7 @@ mod features;
 
 pub use capacity::{Capacity, Disturbance};
 pub use faults::{Fault, FaultKind, Moment, Target};
-pub use features::{Accident, Bulk, Change, Features};
+pub use features::{Accident, Bulk, Change, Features, Requests};
 
 use crate::random::Random;
 use crate::workload::revisions::Mix;
@@ -65,7 +65,7 @@ impl Focus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Binary {
     PaxosEtcd,
-    /// `node`, whose cluster may begin at an old feature level. It raises itself during the faults.
+    /// `node`, whose cluster may begin at an old feature level. It then raises itself.
     Node {
         initial_level: u32,
     },
@@ -130,14 +130,22 @@ pub struct Plan {
 impl Plan {
     pub fn draw(seed: u64) -> Plan {
         let random = &mut Random::new(seed, 0);
-        match Focus::of_seed(seed) {
+        let mut plan = match Focus::of_seed(seed) {
             Focus::Features => Plan::draw_features(seed, random),
             Focus::Elections => Plan::draw_elections(seed, random),
             Focus::Outages => Plan::draw_outages(seed, random),
             Focus::Recoveries => Plan::draw_recoveries(seed, random),
             Focus::Leases => Plan::draw_leases(seed, random),
             Focus::Capacity => Plan::of_capacity(seed, Capacity::draw(random)),
+        };
+        let Features { requests, revisions, bulk, .. } = &mut plan.features;
+        if let Some(requests) = requests {
+            // The other clients of revisions must know of every compaction.
+            requests.compacts &= revisions.is_none();
+            // Backups of a large store would take most of the run's time.
+            requests.backup_percent /= if bulk.is_some() || requests.has_large_values() { 10 } else { 1 };
         }
+        plan
     }
 
     fn draw_features(seed: u64, random: &mut Random) -> Plan {
@@ -244,6 +252,7 @@ impl Plan {
             lock_clients: plan.features.lock_clients,
             sessions,
             faults_at_expiry: !sessions,
+            requests: plan.features.requests.filter(|_| !sessions),
             changes: if sessions { Vec::new() } else { plan.features.changes },
             ..Features::default()
         };
@@ -274,7 +283,8 @@ impl Plan {
     }
 
     pub(super) fn may_lose_power(&self) -> bool {
-        self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::PowerCut(_)) || fault.restarts > 0)
+        self.features.timed_failover
+            || self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::PowerCut(_)) || fault.restarts > 0)
     }
 
     /// Whether nodes may run short of space, and then refuse values and compact by themselves.

@@ -5,6 +5,7 @@ use super::transactions::{any_keys, any_revision};
 use super::{SHUTDOWN_TIMEOUT, all_keys, grpc, json};
 use crate::checker::revisions::history::{Act, Batch, CompactedNotice, Keys, Op, Outcome, Revision, Txn, Watch};
 use crate::workload::grpc::{Call, Failure, WATCH};
+use crate::workload::http::HttpRequest;
 use crate::workload::protobuf::message;
 use serde_json::Value;
 use std::sync::atomic::Ordering;
@@ -132,7 +133,7 @@ async fn receive_by_http(
         }
         false
     };
-    client.user_sender().stream(load.http_addresses[node], &path, wait, record_line).await;
+    client.user_sender().stream(load.http_addresses[node], HttpRequest::new("GET", &path, ""), wait, record_line).await;
 }
 
 /// Records the responses of etcd's `Watch` call, until the stream or the connection ends.
