@@ -122,7 +122,7 @@ fn another_compiler_is_named_and_the_build_stays_checked() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let record = directory.path().join("record.json");
     let packages = MODEL.map(|(name, directory)| (name, root.join(directory)));
-    let digest = protocol::protocol(&packages, "rustc of last year").expect("it can be read");
+    let digest = protocol::protocol(&packages).expect("it can be read");
     let content = json!({"protocol": digest, "compiler": "rustc of last year"});
     fs::write(&record, content.to_string()).expect("it can be written");
     let build_verdict = build_verdict(root, &record);

@@ -8,7 +8,7 @@
 #[cfg(feature = "checked")]
 fn protocol_digest() -> Option<String> {
     use paxos_digest::protocol;
-    protocol::protocol(&protocol::watched_packages(), "").ok()
+    protocol::protocol(&protocol::watched_packages()).ok()
 }
 
 #[cfg(not(feature = "checked"))]

@@ -93,7 +93,7 @@ pub fn interpret(status: u16, body: Value, expected: fn(&Value) -> bool) -> Resu
 /// Returns the error text if `body` has the form of a node's error response:
 /// `{"error": TEXT, "code": WORD}`.
 pub fn own_error(body: &Value) -> Option<&str> {
-    body["error"].as_str().filter(|_| body["code"].is_string())
+    if body["code"].is_string() { body["error"].as_str() } else { None }
 }
 
 /// Builds the error message for a response that is not from a node. It quotes the start of the

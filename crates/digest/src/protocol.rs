@@ -142,8 +142,7 @@ fn compiler_version_and_host(compiler: &str) -> String {
 }
 
 /// Returns a SHA-256 digest, in hexadecimal, of the source code of `packages`, the crates that
-/// implement the protocol. The parameter `_compiler` is ignored. On failure, returns a one-line
-/// message.
-pub fn protocol(packages: &[(&str, PathBuf)], _compiler: &str) -> Result<String, String> {
+/// implement the protocol. On failure, returns a one-line message.
+pub fn protocol(packages: &[(&str, PathBuf)]) -> Result<String, String> {
     Ok(sha256_of_named_parts(&digests_by_crate(&read_crate_sources(packages)?)?))
 }

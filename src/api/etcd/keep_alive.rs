@@ -340,7 +340,7 @@ async fn renew_batch(
     }
     let answers = Vec::from_iter(allowed.into_values().flatten());
     // The keys of the leases may have changed meanwhile, so that all parts were permitted.
-    let denial = whole_batch.err().filter(|_| answers.len() < batch.len());
+    let denial = if answers.len() < batch.len() { whole_batch.err() } else { None };
     Ok((answers, denial.map(Status::from)))
 }
 

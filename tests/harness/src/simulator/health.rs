@@ -194,7 +194,7 @@ pub(super) async fn watch(cluster: &'static Cluster) {
             let have_links_drained = system::elapsed() - late_heartbeats_at >= election_time / 2;
             let is_due = leaderless.min(cluster.quiet_time()) >= election_time && have_links_drained;
             // A needed vote may also wait behind large values on a slow link.
-            let may_wait_for_values = cluster.plan.features.has_large_values()
+            let may_wait_for_values = cluster.plan.features.bulk.is_some()
                 && leaderless < election_time + 2 * LINK_DRAIN_TIME
                 && !cluster.is_in_healthy_quorum(member, Speed::Normal);
             if is_due

@@ -252,7 +252,7 @@ impl Plan {
             lock_clients: plan.features.lock_clients,
             sessions,
             faults_at_expiry: !sessions,
-            requests: plan.features.requests.filter(|_| !sessions),
+            requests: if sessions { None } else { plan.features.requests },
             changes: if sessions { Vec::new() } else { plan.features.changes },
             ..Features::default()
         };

@@ -7,14 +7,16 @@ use crate::simulator::journal;
 use crate::simulator::requests::call::{Answer, Call, Outcome, Request};
 use crate::simulator::requests::keyspace::{KEYS, LEASES};
 use crate::simulator::requests::timeline::Event;
+use crate::simulator::requests::users::Rights;
 use crate::simulator::requests::watch::Options;
 use crate::workload::http::{Attempt, HttpRequest, HttpResponse, Timeouts, client_timeout};
 use crate::workload::keys::GENERATED_PREFIX;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use paxos_store::limits::REMEMBERED_BYTES_MAX;
 use paxos_store::{
-    Bytes, Compare, KeyRange, Operation, OperationResponse, Range, RangeResponse, Record, Relation, SortOrder,
-    SortTarget, Target, Txn, TxnResponse, Versions, WithLease,
+    Bytes, Compare, KeyRange, Operation, OperationResponse, Range, RangeResponse, Record, Relation, Response,
+    SortOrder, SortTarget, Target, Txn, TxnResponse, Versions, WithLease,
 };
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde_json::{Value, json};
@@ -50,7 +52,7 @@ pub(super) async fn send(client: &mut Client, member: &Member, call: &Call, time
     };
     let first = attempt(member).await;
     if has_key && (is_remembered(&first) || matches!(first, Outcome::Unknown(_))) {
-        return outcome_of_both(first, attempt(other).await);
+        return outcome_of_both(call, first, attempt(other).await);
     }
     first
 }
@@ -61,19 +63,24 @@ fn is_remembered(outcome: &Outcome) -> bool {
 }
 
 /// Two attempts with one idempotency key count as one call.
-fn outcome_of_both(first: Outcome, second: Outcome) -> Outcome {
+fn outcome_of_both(call: &Call, first: Outcome, second: Outcome) -> Outcome {
     journal::count("generated calls: repeated");
     // Of a large response to a transaction, the store remembers only the revision and the branch.
     let is_abridged =
         |answer: &Answer| matches!(answer, Answer::Operation(OperationResponse::Txn(it)) if it.responses.is_empty());
+    let is_large = |answer: &Answer| {
+        matches!(answer, Answer::Operation(OperationResponse::Txn(it))
+            if Response::Txn(it.clone()).size() > REMEMBERED_BYTES_MAX)
+    };
+    let is_admin = matches!(call.user.rights, Rights::Admin);
     match (&first, &second) {
         (_, Outcome::Invalid(_)) => second,
         (Outcome::Unknown(_), Outcome::Answered(_, answer)) if is_remembered(&second) && !is_abridged(answer) => second,
         (Outcome::Unknown(_), _) | (_, Outcome::Unknown(_) | Outcome::Unavailable(_)) => first,
         // A repetition is authorized again, and the keys of its lease may have changed.
-        (_, Outcome::Refused(refusal)) if refusal == "403 forbidden" => first,
+        (_, Outcome::Refused(refusal)) if refusal == "403 forbidden" && !is_admin => first,
         (Outcome::Answered(revision, answer), Outcome::Answered(same_revision, same))
-            if revision == same_revision && (answer == same || is_abridged(same)) =>
+            if revision == same_revision && (answer == same || is_large(answer) && is_abridged(same)) =>
         {
             first
         }
