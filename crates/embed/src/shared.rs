@@ -237,6 +237,8 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
         fn size(sized: &Self::Command) -> usize = Self::cached_command_sizes(sized).on_wire;
         fn reply_size(reply: &M::Reply) -> usize = Self::max_of_estimate_and_encoded_size(M::reply_size(reply), reply);
         fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::max_of_estimate_and_encoded_size(M::item_size(at, item), &(at, item));
+        fn is_allowed(sized: &Self::Command) -> bool = M::is_allowed(&sized.command);
+        fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
         fn highest_level() -> u32 = M::highest_level();
         fn lowest_level() -> u32 = M::lowest_level();
         fn command_level(sized: &Self::Command) -> u32 = M::command_level(&sized.command);
@@ -267,8 +269,6 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
     forward! {
         fn brings_values(sized: &Self::Command) -> bool = M::brings_values(&sized.command);
         fn is_urgent(sized: &Self::Command) -> bool = M::is_urgent(&sized.command);
-        fn is_allowed(sized: &Self::Command) -> bool = M::is_allowed(&sized.command);
-        fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
         fn memory(sized: &Self::Command) -> usize = Self::cached_command_sizes(sized).in_memory;
         fn space_overhead_bytes(sized: &Self::Command) -> usize = M::space_overhead_bytes(&sized.command);
         fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::unwrap_state_if_built_in(state).as_ref().map(M::request_constraints).unwrap_or_default();

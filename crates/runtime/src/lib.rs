@@ -28,22 +28,18 @@ pub mod util;
 mod wire;
 
 use paxos_consensus::kv::Kv;
+pub use paxos_consensus::kv::{KEY_MAX, VALUE_MAX};
 use paxos_consensus::machine::StateMachine;
+use paxos_consensus::node::limits::CLUSTER_MEMBERS_MAX;
 pub use paxos_consensus::replica::message::{MessageOf, OutcomeOf};
 use std::sync::Arc;
 
-/// The longest key, in bytes.
-pub const KEY_MAX: usize = 511;
-/// The longest value, in bytes.
-pub const VALUE_MAX: usize = 1 << 20;
 /// The maximum number of keys in one request that restores keys from a backup. The limit bounds the
 /// size of the request's result, which the session caches. That result includes the current value
 /// of every key that conflicts with the backup.
 pub const RESTORE_MAX: usize = 32;
 /// The maximum timeout of a request, in milliseconds.
 pub const TIMEOUT_MS_MAX: u32 = 600_000;
-/// The maximum number of members in a cluster.
-pub(crate) const CLUSTER_MEMBERS_MAX: usize = 64;
 
 /// The default state machine of this crate's generic types: [`Kv`], the key-value store of feature
 /// levels 0 and 1. The binaries replicate [`Mvcc`](paxos_store::Mvcc) instead, and pass it as

@@ -23,6 +23,11 @@ use std::hash::{Hash, Hasher};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
+/// The longest key, in bytes.
+pub const KEY_MAX: usize = 511;
+/// The longest value, in bytes.
+pub const VALUE_MAX: usize = 1 << 20;
+
 /// The highest version that a key can have. JSON readers that use floating-point numbers represent
 /// all integers up to this one exactly.
 pub const VERSION_MAX: u64 = (1 << 53) - 1;
@@ -298,6 +303,10 @@ impl Kv {
     }
 }
 
+fn is_valid_entry(key: &str, val: &str) -> bool {
+    val.len() <= VALUE_MAX && key.len() <= KEY_MAX
+}
+
 impl StateMachine for Kv {
     type Command = Command;
     type Reply = Reply;
@@ -357,6 +366,21 @@ impl StateMachine for Kv {
         match command {
             Command::Write { puts, .. } => puts.iter().any(|put| !put.val.is_empty()),
             Command::Collect { .. } | Command::RaiseFloor { .. } => false,
+        }
+    }
+
+    fn is_allowed(command: &Command) -> bool {
+        match command {
+            Command::Write { puts, .. } => puts.iter().all(|put| is_valid_entry(&put.key, &put.val)),
+            Command::Collect { .. } | Command::RaiseFloor { .. } => true,
+        }
+    }
+
+    fn is_allowed_at(place: &StoreKey, item: Option<&Versioned>) -> bool {
+        match (place, item) {
+            (StoreKey::Key(key), Some(item)) => is_valid_entry(key, &item.val),
+            (StoreKey::Key(key), None) => key.len() <= KEY_MAX,
+            (StoreKey::Floor, item) => item.is_none_or(|item| item.val.len() <= VALUE_MAX),
         }
     }
 

@@ -1,5 +1,5 @@
-//! Multi-Paxos for any state machine: the [`replica`], and the rules of [`identity`] that decide
-//! which nodes may take part.
+//! Multi-Paxos for any state machine: the [`replica`], the [`node`] that runs it on a disk, and the
+//! rules of [`identity`] that decide which nodes may take part.
 //!
 //! [`machine`] says what a state machine must provide. [`kv`] is the small state machine with which
 //! consensus is model checked. This crate does not depend on `paxos-store`, the store that real
@@ -30,6 +30,7 @@ pub mod encoding;
 pub mod identity;
 pub mod kv;
 pub mod machine;
+pub mod node;
 pub mod replica;
 pub mod trace;
 

@@ -3,7 +3,7 @@
 //! The log knows commands, queries and snapshots only through [`StateMachine`]. The key-value store
 //! in [`crate::kv`] is one implementation; `model/consensus/examples/counter.rs` shows another.
 
-use crate::encoding::{EncodingFormat, encoded_bytes};
+use crate::encoding::{COMMAND_MAX, EncodingFormat, ITEM_MAX, encoded_bytes};
 use crate::replica::executor::Executor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -98,6 +98,18 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// quorum of nodes has enough free disk space.
     fn adds_data(_command: &Self::Command) -> bool {
         false
+    }
+
+    /// Whether a client may submit `command`. Commands forwarded by peers are checked too.
+    fn is_allowed(command: &Self::Command) -> bool {
+        Self::size(command) <= COMMAND_MAX
+    }
+
+    /// Whether a snapshot from another node may contain the entry `item` under the key `place`. If
+    /// `item` is `None`, only the key is checked: a peer sends a key alone to say where a snapshot
+    /// transfer should resume.
+    fn is_allowed_at(place: &Self::Place, item: Option<&Self::Item>) -> bool {
+        item.is_none_or(|item| Self::item_size(place, item) <= ITEM_MAX)
     }
 
     /// The highest [feature level](crate::replica::settings) that replicas of this machine support.

@@ -8,6 +8,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::catching_up::changes_incoming_snapshot;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::message::Entry;
 use serde::{Deserialize, Serialize};
@@ -70,14 +71,6 @@ impl<S: StateMachine> Delta<S> {
 /// Whether two durable states differ in their snapshot, or in a partly received snapshot.
 pub fn changes_snapshots<S: StateMachine>(before: &Durable<S>, after: &Durable<S>) -> bool {
     before.snapshot.applied != after.snapshot.applied || changes_incoming_snapshot(before, after)
-}
-
-/// Whether two durable states differ in their partly received snapshot.
-pub fn changes_incoming_snapshot<S: StateMachine>(before: &Durable<S>, after: &Durable<S>) -> bool {
-    let arriving = |value: &Durable<S>| {
-        value.arriving.as_ref().map(|arriving| (arriving.executor.applied, arriving.after.clone()))
-    };
-    arriving(before) != arriving(after)
 }
 
 /// Returns each slot whose value differs, with the new value, or with `None` if the slot was

@@ -4,6 +4,7 @@
 use crate::delta::Delta;
 use crate::{Start, Stored};
 use paxos_consensus::machine::StateMachine;
+use paxos_consensus::node::SpaceClass;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::durable::Durable;
 
@@ -33,23 +34,6 @@ pub enum Space {
     /// Space is so low that commits skip the journal and go directly to the database. Only a
     /// database transaction shows for certain whether a commit still fits.
     NearlyFull,
-}
-
-/// Classifies a commit by what it writes, so that a nearly full disk can refuse some commits and
-/// accept others. A disk that has no space for one class may still accept the classes listed before
-/// it. A commit that fits several classes belongs to the last of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SpaceClass {
-    /// The commit adds no log entries. It changes only ballots, slot numbers and counts.
-    Marks,
-    /// The commit adds only log entries that carry no values: deletes, session operations or
-    /// no-ops.
-    Entries,
-    /// The commit replaces the snapshot, or stores a further part of a snapshot that is being
-    /// received. A newer snapshot frees space, because it replaces part of the log.
-    Snapshot,
-    /// The commit adds log entries that carry clients' values.
-    Values,
 }
 
 /// An event in the storage layer. It is passed to [`Disk::note`], which may log it or count it in a

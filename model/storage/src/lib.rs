@@ -39,8 +39,9 @@ pub mod recovery;
 pub mod sector;
 mod storage;
 
-pub use disk::{Disk, Event, Fault, Limits, Space, SpaceClass};
+pub use disk::{Disk, Event, Fault, Limits, Space};
 pub use journal::Start;
+pub use paxos_consensus::node::SpaceClass;
 pub use storage::Storage;
 
 /// A replica's whole durable state.

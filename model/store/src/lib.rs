@@ -36,6 +36,7 @@ mod keyspace;
 mod labels;
 mod lease;
 mod lease_ages;
+pub mod lease_driver;
 mod lease_owners;
 pub mod lease_quorum;
 mod lease_timers;
@@ -537,6 +538,33 @@ impl StateMachine for Mvcc {
         match command {
             Command::Call(call) => call.request.adds_data(),
             _ => command.to_kv().is_some_and(|command| Kv::adds_data(&command)),
+        }
+    }
+
+    /// Returns whether `command` is valid and within the size limits. A node submits only such
+    /// commands, because its peers would refuse any other.
+    fn is_allowed(command: &Command) -> bool {
+        let fits = || Mvcc::size(command) <= limits::COMMAND_BYTES_MAX;
+        match command {
+            Command::Call(call) => {
+                call.request.validate_with_limits(Some(RequestLimits::HARD_LIMITS)).is_ok() && fits()
+            }
+            Command::Maintain(maintenance) => match &**maintenance {
+                Maintenance::Expire(expiries) => expiries.len() <= limits::LEASE_BATCH_MAX,
+                Maintenance::Ages(ages) => ages.len() <= LEASE_AGES_PER_REPORT_MAX,
+                _ => fits(),
+            },
+            _ => command.to_kv().is_some_and(|command| Kv::is_allowed(&command)),
+        }
+    }
+
+    fn is_allowed_at(place: &ItemKey, item: Option<&Item>) -> bool {
+        match (place.to_kv(), item) {
+            (Some(key), Some(Item::Base(item))) => Kv::is_allowed_at(&key, Some(item)),
+            (Some(key), None) => Kv::is_allowed_at(&key, None),
+            (Some(_), Some(_)) | (None, Some(Item::Base(_))) => false,
+            (None, Some(item)) => Mvcc::item_size(place, item) <= limits::COMMAND_BYTES_MAX,
+            (None, None) => !matches!(place, ItemKey::Deleted(key) if key.len() > limits::KEY_BYTES_MAX),
         }
     }
 

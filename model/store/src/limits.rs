@@ -2,10 +2,17 @@
 //! node and are fixed for each feature level. From level 3 on, the limits on requests are only
 //! defaults for a node, which checks its own limits before it proposes a request.
 
+use super::{REQUEST_OVERHEAD_BYTES_MAX, RequestLimits};
+
 /// The maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 128 << 10;
 /// The maximum size of a request in bytes, as measured by [`Request::size`](super::Request::size).
 pub const REQUEST_BYTES_MAX: usize = 3 << 19;
+/// The maximum size of a command beyond the keys and values of its request, in bytes. This covers
+/// the encoding overhead and the credentials of the client that sent the request.
+pub const COMMAND_OVERHEAD_BYTES: usize = REQUEST_OVERHEAD_BYTES_MAX + (16 << 10);
+/// The size of the largest command, in bytes. It also bounds the items of a snapshot.
+pub const COMMAND_BYTES_MAX: usize = RequestLimits::HARD_LIMITS.bytes + COMMAND_OVERHEAD_BYTES;
 /// The maximum length of each of a transaction's three lists: its compares, its `success`
 /// operations and its `failure` operations. A nested transaction has a lower limit: each enclosing
 /// transaction reduces it by the length of its own longest list.

@@ -5,13 +5,30 @@ use super::console::Console;
 use super::runs::in_parallel;
 use crate::engine;
 use crate::report::{Counterexample, files, story::story, table};
-use crate::rules::scopes::combinations::{COMBINATIONS, Walked, walk, witnesses};
+use crate::rules::scopes::combinations::{self, COMBINATIONS, Walked};
+use paxos_rules::store::nodes;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 
 /// How many steps of a counterexample are printed. Its file has all steps.
 const STEPS_SHOWN: usize = 8;
+
+/// Follows run `number` of bare replicas or hosts, and then that of whole nodes.
+fn walk(seed: u64, number: u64) -> Walked {
+    let mut walked = combinations::walk(seed, number);
+    if walked.counterexample.is_none() {
+        let mut of_nodes = nodes::walk(seed, number);
+        walked.steps += of_nodes.steps;
+        walked.witnessed.append(&mut of_nodes.witnessed);
+        walked.counterexample = of_nodes.counterexample;
+    }
+    walked
+}
+
+fn witnesses() -> impl Iterator<Item = &'static str> {
+    combinations::witnesses().chain(nodes::WITNESSES)
+}
 
 /// Follows random runs until the time is up or a run violates a property. With `only`, follows just
 /// the run with that number. The exit status is 2 if some witness was not reached in any run.

@@ -13,6 +13,7 @@ macro_rules! tests {
 
 mod identity;
 mod member_roles;
+mod node;
 mod planner;
 mod replica;
 mod reports;
@@ -56,6 +57,7 @@ tests! {
     "cases";
     identity: assert_passes(Tally::run(identity::cases)),
     member_roles: assert_passes(Tally::run(member_roles::cases)),
+    node: node::cases(),
     promotions: assert_passes(Tally::run(|it| reports::promotions(it).and_then(|()| reports::promotions_of_distant_learners(it)))),
     replica: assert_passes(Tally::run(replica::cases)),
     storage: assert_passes(storage::cases()),

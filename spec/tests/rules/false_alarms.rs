@@ -26,3 +26,8 @@ fn the_tail_counts_the_decided_entry_and_not_the_vote_that_it_replaces() {
 fn the_first_fetch_of_a_joining_node_may_arrive_after_its_second() {
     assert_holds(20, 3068);
 }
+
+#[test]
+fn a_sender_keeps_no_log_for_a_node_that_was_removed() {
+    assert_holds(77, 578);
+}

@@ -170,9 +170,10 @@ fn every_constant_has_a_mutant() {
         ("FORMAT", "labels traces; no replica reads it"),
         ("CLUSTER_NAME_BYTES_MAX", "only the lengths of the prefixes are computed from it"),
         ("UNLIMITED", "is no number, but the report of no limit"),
+        ("CLIENT", "a marker"),
         ("ENCODING_FORMAT", "is no number, but an encoding"),
-        ("COMMAND_MAX", "limits the values of embedded machines; no replica reads it"),
-        ("ITEM_MAX", "limits the values of embedded machines; no replica reads it"),
+        ("COMMAND_MAX", "limits only the values of embedded machines"),
+        ("ITEM_MAX", "limits only the values of embedded machines"),
         ("MESSAGE_NESTING_LEVELS", "limits the values of embedded machines; no replica reads it"),
         ("EMPTY_ELEMENTS_MAX", "limits the values of embedded machines; no replica reads it"),
     ];

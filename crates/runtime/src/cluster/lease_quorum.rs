@@ -10,11 +10,10 @@ use crate::telemetry::log_throttle::count_dropped;
 use crate::wire::codec::EncodedMessage;
 use parking_lot::Mutex;
 use parking_lot::MutexGuard;
-use paxos_consensus::replica::ballot::Slot;
-use paxos_consensus::replica::executor::Executor;
 use paxos_store::delegation::{ForwardedLeaseRenewals, Ticket};
-use paxos_store::lease_quorum::{LeaseVoter, Question, ReplicaView, Tally, VoterAnswer, VoterTick};
-use paxos_store::{Caller, LEVEL_MIN, Lease, LeaseId, Mvcc};
+use paxos_store::lease_driver;
+use paxos_store::lease_quorum::{LeaseVoter, Question, ReplicaView, Tally, VoterAnswer};
+use paxos_store::{Caller, Lease, LeaseId, Mvcc};
 use stateright::actor::Id;
 use std::fmt;
 use std::sync::Arc;
@@ -57,36 +56,16 @@ impl fmt::Debug for LeaseQuorum {
     }
 }
 
-/// Connects a voter to its node until it is dropped, and advances the voter's timers.
+/// Connects a voter to its node until it is dropped.
 pub(super) struct AttachedVoter<'a> {
     quorum: &'a LeaseQuorum,
     node: &'a NodeHandle<Mvcc>,
-    counted_until: Instant,
 }
 
 impl Drop for AttachedVoter<'_> {
     fn drop(&mut self) {
         self.node.lease_channels.set_handler(None);
         *self.quorum.node.lock() = None;
-    }
-}
-
-impl AttachedVoter<'_> {
-    /// Advances the timers to now. `barrier` is the slot of a read barrier that has passed since
-    /// the last call.
-    pub(super) fn tick(&mut self, knows_leader: bool, barrier: Option<Slot>, state: &Executor<Mvcc>) {
-        let allowance_ms = self.node.timeouts().add_request_latency_ms(0);
-        let round_trips = voters(self.node)
-            .into_iter()
-            .flatten()
-            .filter(|voter| *voter != self.node.id)
-            .map(|peer| self.node.links.round_trip(peer));
-        let round_trip_ms = round_trips.max().unwrap_or_default().as_millis() as u32;
-        // Read the clock under the lock. A timer that is restarted in between would begin early.
-        let mut voter = self.quorum.voter();
-        let elapsed_ms = self.counted_until.elapsed().as_millis() as u64;
-        self.counted_until += Duration::from_millis(elapsed_ms);
-        voter.tick(VoterTick { elapsed_ms, knows_leader, barrier, allowance_ms, round_trip_ms }, state);
     }
 }
 
@@ -103,10 +82,14 @@ fn encode(message: LeaseMessage) -> EncodedMessage {
     SideFrame::<Mvcc>::Lease(message).encode().into()
 }
 
-/// Returns the voters of the latest membership, or `None` below feature level 5.
 fn voters(node: &NodeHandle<Mvcc>) -> Option<Vec<Id>> {
-    let settings = node.common().borrow().settings.clone()?;
-    (settings.level >= LEVEL_MIN).then(|| settings.latest().voters().collect())
+    let numbers = lease_driver::voters(node.common().borrow().settings.as_deref())?;
+    Some(numbers.into_iter().map(Id::from).collect())
+}
+
+pub(super) fn longest_round_trip_to_a_voter(node: &NodeHandle<Mvcc>) -> Duration {
+    let peers = voters(node).into_iter().flatten().filter(|voter| *voter != node.id);
+    peers.map(|peer| node.links.round_trip(peer)).max().unwrap_or_default()
 }
 
 impl LeaseQuorum {
@@ -122,7 +105,7 @@ impl LeaseQuorum {
         let quorum = self.clone();
         node.lease_channels
             .set_handler(Some(Arc::new(move |peer, message| quorum.handle_message(&shared, peer, message))));
-        AttachedVoter { quorum: self, node, counted_until: Instant::now() }
+        AttachedVoter { quorum: self, node }
     }
 
     fn handle_message(self: &Arc<Self>, node: &NodeHandle<Mvcc>, peer: Id, message: LeaseMessage) {
@@ -163,11 +146,13 @@ impl LeaseQuorum {
         })
     }
 
-    /// Asks all voters, and counts their answers until the result is settled or time is up. Returns
-    /// `None` until the node has applied a level that serves, and if the node is not running.
-    pub(super) async fn ask(self: &Arc<Self>, question: Question) -> Option<Tally> {
-        let node = self.node.lock().clone()?;
-        let voters = voters(&node)?;
+    /// Asks all voters, and counts their answers until the result is settled or time is up. No
+    /// voter is asked until the node runs, and has applied a level that serves.
+    pub(super) async fn ask(self: &Arc<Self>, question: Question) -> Tally {
+        let node = self.node.lock().clone();
+        let Some((voters, node)) = node.and_then(|node| Some((voters(&node)?, node))) else {
+            return Tally::new(question, 0);
+        };
         let (sender, mut answers) = mpsc::channel(voters.len());
         let round = OpenRound(self, self.rounds.lock().begin(sender.clone()));
         let mut tally = Tally::new(question.clone(), voters.len());
@@ -193,18 +178,17 @@ impl LeaseQuorum {
         if tally.has_quorum() {
             *self.quorum_answered_at.lock() = Some(Instant::now());
         }
-        Some(tally)
+        tally
     }
 
     pub(super) async fn renew(self: &Arc<Self>, caller: Caller, leases: &[LeaseId]) -> Vec<Option<Lease>> {
-        let tally = self.ask(Question::Renew { caller, leases: leases.into() }).await;
-        (0..leases.len()).map(|index| tally.as_ref()?.renewed(index)).collect()
+        self.ask(Question::Renew { caller, leases: leases.into() }).await.renewals()
     }
 
     pub(super) async fn reaches_quorum(self: &Arc<Self>) -> bool {
         let is_recent = self.quorum_answered_at.lock().is_some_and(|at| at.elapsed() < QUORUM_CONTACT_LIFETIME);
         let question = Question::Renew { caller: Caller::Anonymous, leases: Vec::new() };
-        is_recent || self.ask(question).await.is_some_and(|tally| tally.has_quorum())
+        is_recent || self.ask(question).await.has_quorum()
     }
 
     /// Whether this node is a voter, and so is asked to renew.

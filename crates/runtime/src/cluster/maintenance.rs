@@ -50,7 +50,7 @@ const SLOTS_UNTIL_SNAPSHOT_SAVED: Slot = 2;
 const FORCED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(20);
 /// The timeout of one maintenance command, in milliseconds. It is extended if links or disks are
 /// slow.
-const MAINTENANCE_COMMAND_TIMEOUT_MS: u32 = 5000;
+pub(super) const MAINTENANCE_COMMAND_TIMEOUT_MS: u32 = 5000;
 
 /// Timestamped samples of a number that grows as this node applies the log, such as a slot.
 #[derive(Debug, Default)]

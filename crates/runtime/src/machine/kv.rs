@@ -2,10 +2,9 @@
 //! entries and keys that the key-value store keeps from before it had revisions.
 //!
 //! No `match` on a command has a wildcard arm. So a new kind of command does not compile until its
-//! size and its validation are defined here.
+//! size is defined here.
 
 use super::{Hosted, append_encoded, decode_exact};
-use crate::{KEY_MAX, VALUE_MAX};
 use paxos_consensus::kv::{Command, Kv, Put, StoreKey, Versioned};
 use paxos_consensus::machine::StateMachine;
 use std::borrow::Cow;
@@ -16,10 +15,6 @@ const WRITE_OVERHEAD_BYTES: usize = 128;
 /// Stands for the empty key on disk, because LMDB does not allow empty keys. No UTF-8 text contains
 /// the byte 0xff.
 const EMPTY_KEY_ON_DISK: &[u8] = b"\xffusers";
-
-fn is_valid_entry(key: &str, val: &str) -> bool {
-    val.len() <= VALUE_MAX && key.len() <= KEY_MAX
-}
 
 pub(super) fn key_on_disk(key: &str) -> &[u8] {
     if key.is_empty() { EMPTY_KEY_ON_DISK } else { key.as_bytes() }
@@ -37,21 +32,6 @@ impl Hosted for Kv {
     /// because it is a delete and needs little space.
     fn brings_values(command: &Command) -> bool {
         Kv::adds_data(command)
-    }
-
-    fn is_allowed(command: &Command) -> bool {
-        match command {
-            Command::Write { puts, .. } => puts.iter().all(|put| is_valid_entry(&put.key, &put.val)),
-            Command::Collect { .. } | Command::RaiseFloor { .. } => true,
-        }
-    }
-
-    fn is_allowed_at(place: &StoreKey, item: Option<&Versioned>) -> bool {
-        match (place, item) {
-            (StoreKey::Key(key), Some(item)) => is_valid_entry(key, &item.val),
-            (StoreKey::Key(key), None) => key.len() <= KEY_MAX,
-            (StoreKey::Floor, item) => item.is_none_or(|item| item.val.len() <= VALUE_MAX),
-        }
     }
 
     fn memory(command: &Command) -> usize {

@@ -31,7 +31,6 @@
 //! ```
 
 mod changes;
-pub(crate) mod client_limits;
 mod counts;
 mod kv;
 mod laws;
@@ -206,18 +205,6 @@ pub trait Hosted: StateMachine {
     /// Deduplicates memory while a snapshot is being received. If this state already contains data
     /// equal to the received snapshot `item`, makes `item` share the existing allocation.
     fn deduplicate_snapshot_item(&self, _item: &mut Self::Item) {}
-
-    /// Whether a client may submit `command`. Commands forwarded by peers are checked too.
-    fn is_allowed(command: &Self::Command) -> bool {
-        Self::size(command) <= COMMAND_MAX
-    }
-
-    /// Whether a snapshot from another node may contain the entry `item` under the key `place`. If
-    /// `item` is `None`, only the key is checked: a peer sends a key alone to say where a snapshot
-    /// transfer should resume.
-    fn is_allowed_at(place: &Self::Place, item: Option<&Self::Item>) -> bool {
-        item.is_none_or(|item| Self::item_size(place, item) <= ITEM_MAX)
-    }
 
     /// Estimates the memory that `command` takes, in bytes. Queues use this to limit their size.
     fn memory(command: &Self::Command) -> usize {

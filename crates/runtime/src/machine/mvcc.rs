@@ -11,22 +11,11 @@ use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decod
 use paxos_consensus::kv::{Kv, Versioned};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::executor::Executor;
-use paxos_store::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
-use paxos_store::{
-    AlarmKind, Command, Item, ItemKey, LEASE_AGES_PER_REPORT_MAX, Maintenance, Mvcc, Position,
-    REQUEST_OVERHEAD_BYTES_MAX, RequestLimits, TableItem, Users,
-};
+use paxos_store::limits::{COMMAND_OVERHEAD_BYTES, DEPTH_MAX};
+use paxos_store::{AlarmKind, Command, Item, ItemKey, Mvcc, Position, TableItem, Users};
 use stateright::actor::Id;
 use std::borrow::Cow;
 
-/// The maximum size of a command beyond the keys and values of its request, in bytes. This covers
-/// the encoding overhead and the credentials of the client that sent the request.
-const COMMAND_OVERHEAD_BYTES: usize = REQUEST_OVERHEAD_BYTES_MAX + (16 << 10);
-/// The size of the largest command, in bytes.
-pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::HARD_LIMITS.bytes + COMMAND_OVERHEAD_BYTES;
-/// An upper bound on the size of any snapshot item, in bytes. An item may be one revision of a key,
-/// or the whole user table.
-const SNAPSHOT_ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// The approximate memory use, in bytes, of a tombstone: a deleted key whose version is remembered.
 const TOMBSTONE_BYTES: u64 = 128;
 /// The first byte of the disk keys that feature level 2 adds. No legacy key contains it, because it
@@ -144,33 +133,6 @@ impl Hosted for Mvcc {
             && own == **record
         {
             *record = own.into();
-        }
-    }
-
-    /// Returns whether `command` is valid and within the size limits. A node submits only such
-    /// commands, because its peers would refuse any other.
-    fn is_allowed(command: &Command) -> bool {
-        let fits = || Mvcc::size(command) <= COMMAND_BYTES_MAX;
-        match command {
-            Command::Call(call) => {
-                call.request.validate_with_limits(Some(RequestLimits::HARD_LIMITS)).is_ok() && fits()
-            }
-            Command::Maintain(maintenance) => match &**maintenance {
-                Maintenance::Expire(expiries) => expiries.len() <= LEASE_BATCH_MAX,
-                Maintenance::Ages(ages) => ages.len() <= LEASE_AGES_PER_REPORT_MAX,
-                _ => fits(),
-            },
-            _ => command.to_kv().is_some_and(|command| Kv::is_allowed(&command)),
-        }
-    }
-
-    fn is_allowed_at(place: &ItemKey, item: Option<&Item>) -> bool {
-        match (place.to_kv(), item) {
-            (Some(key), Some(Item::Base(item))) => Kv::is_allowed_at(&key, Some(item)),
-            (Some(key), None) => Kv::is_allowed_at(&key, None),
-            (Some(_), Some(_)) | (None, Some(Item::Base(_))) => false,
-            (None, Some(item)) => Mvcc::item_size(place, item) <= SNAPSHOT_ITEM_BYTES_MAX,
-            (None, None) => !matches!(place, ItemKey::Deleted(key) if key.len() > KEY_BYTES_MAX),
         }
     }
 

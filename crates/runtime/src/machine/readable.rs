@@ -2,9 +2,9 @@
 //! are sent or stored. The checks call [`check_round_trip`] with the machine's limits and disk
 //! format.
 
-use super::mvcc::COMMAND_BYTES_MAX;
 use super::{COMMAND_MAX, Hosted, ITEM_MAX};
 use paxos_consensus::encoding::{check_round_trip, encoded_bytes};
+use paxos_store::limits::COMMAND_BYTES_MAX;
 use std::fmt::Debug;
 
 /// The maximum key length in LMDB, in bytes.
@@ -13,7 +13,9 @@ pub(super) const LMDB_KEY_BYTES_MAX: usize = 511;
 /// Fails unless every node can decode and accept `command`.
 pub fn check_command_is_allowed_and_decodable<M: Hosted>(command: &M::Command) -> Result<(), String> {
     if !M::is_allowed(command) {
-        return Err(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed by `Hosted::is_allowed`"));
+        return Err(format!(
+            "the command is larger than {COMMAND_MAX} bytes, or not allowed by `StateMachine::is_allowed`"
+        ));
     }
     // A state machine may allow commands larger than `COMMAND_MAX` bytes, as long as they fit in a
     // Paxos `Promise` message.
@@ -36,7 +38,9 @@ pub fn check_item_is_decodable<M: Hosted>(place: &M::Place, item: &M::Item) -> R
     let fault = |why: &str| format!("the item at {} {why}", truncated_debug_text(place));
     check_round_trip(item, ITEM_MAX - encoded_bytes(place), M::NESTING_MAX).map_err(|why| fault(&why))?;
     if !M::is_allowed_at(place, None) || !M::is_allowed_at(place, Some(item)) {
-        return Err(fault(&format!("is larger than {ITEM_MAX} bytes, or not allowed by `Hosted::is_allowed_at`")));
+        return Err(fault(&format!(
+            "is larger than {ITEM_MAX} bytes, or not allowed by `StateMachine::is_allowed_at`"
+        )));
     }
     let Some(key) = M::key(place) else { return Ok(()) };
     match M::read_item(&key, &M::write_item(place, item, Vec::new())) {

@@ -5,7 +5,7 @@ use super::channels::{
     Common, NodeLoopInbox, NodeLoopInput, NodeStatePublishers, NodeThreadSignals, ParticipationStatus, PeerMessage,
     Status,
 };
-use super::driver::disk::{DiskJob, DiskJobCompletion, Outcome};
+use super::driver::disk::{DiskJob, DiskJobCompletion};
 use super::driver::output_router::OutputRouter;
 use super::driver::{ReplicaDriver, Settings};
 use super::health::cluster_settings::SettingsMismatchLogger;
@@ -331,7 +331,7 @@ impl<M: Hosted> EventLoop<M> {
     }
 
     fn handle_disk_completion(&mut self, completion: DiskJobCompletion<M>) -> Result<(), Failure> {
-        if matches!(completion, DiskJobCompletion { outcome: Outcome::Full { .. }, .. }) {
+        if completion.why_full.is_some() {
             self.leadership.record_restart();
         }
         self.driver.handle_disk_completion(completion, now())
@@ -396,9 +396,8 @@ impl<M: Hosted> EventLoop<M> {
     fn continue_stop(&mut self, stop: StopDeadline) -> Result<Option<Instant>, Failure> {
         loop {
             self.submit_disk_job();
-            self.driver.drop_messages_to_self();
             if !self.driver.awaits_disk() {
-                self.router.dispatch_messages(&mut Default::default(), stop.at);
+                self.router.dispatch_messages(Default::default(), stop.at);
                 return Ok(None);
             }
             // Set the flag before looking for the completion: see `prepare_to_sleep`.
@@ -406,7 +405,7 @@ impl<M: Hosted> EventLoop<M> {
             match self.completions.try_recv() {
                 // The last batch did not fit in the store, so its messages are never sent. A
                 // running node would now restart its replica, but this node is stopping anyway.
-                Ok(DiskJobCompletion { outcome: Outcome::Full { .. }, .. }) => return Ok(None),
+                Ok(DiskJobCompletion { why_full: Some(_), result: Ok(_), .. }) => return Ok(None),
                 Ok(completion) => self.driver.handle_disk_completion(completion, now())?,
                 Err(TryRecvError::Disconnected) => {
                     return Err(Failure::Other(

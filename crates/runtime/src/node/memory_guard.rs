@@ -35,7 +35,7 @@ struct MemoryShortage {
 }
 
 fn writes_any_value<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
-    operations.iter().any(|it| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::brings_values(it)))
+    operations.iter().any(|it| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::adds_data(it)))
 }
 
 impl MemoryGuard {

@@ -1,34 +1,24 @@
-//! The node loop: it runs the checked replica with a clock, a disk and a network.
+//! The node loop: it runs the checked [`Node`](paxos_consensus::node::Node) with a clock, a disk
+//! and a network.
 //!
-//! The replica handles one input in each *step*, and may ask for a *save* of its durable state. The
-//! loop contains no Paxos rules. It enforces one rule of its own: **no output of a step is sent
-//! before the save of that step, and of every earlier step, is synced to disk.** The loop bounds
-//! every queue, and never waits for a client or a peer. Storing is left to [`crate::storage`], and
-//! sending to [`crate::transport`].
+//! The node decides what is stored and answered, and when a message may leave. The loop measures,
+//! bounds every queue, and never waits for a client or a peer. Storing is left to
+//! [`crate::storage`], and sending to [`crate::transport`].
 //!
 //! # The path of a request
 //!
 //! 1. `requests/pending_requests.rs` numbers the request and keeps its client waiting; `handle.rs`
 //!    queues it for the actor thread, unless the caller runs the loop itself (`shared_loop.rs`).
 //! 2. `event_loop.rs` takes the request.
-//! 3. `driver/mod.rs` hands it to the replica, as it does with messages and timers, and puts the
-//!    outputs of each step into the current batch. `flow/outbound.rs` decides what peers get.
-//! 4. `driver/batch.rs` holds each message back until the saves before it are synced.
-//! 5. `driver/disk.rs`: the disk thread commits the batch's save, and then releases the messages
-//!    after it.
-//! 6. `driver/output_router.rs` sends released messages to other nodes, back to this replica, or to
-//!    the waiting client.
+//! 3. `driver/mod.rs` hands it to the node, as it does with messages and timers.
+//!    `flow/outbound.rs` decides which messages are worth sending.
+//! 4. `driver/disk.rs`: the disk thread runs the node's commit, which releases the messages that
+//!    have waited for it.
+//! 5. `driver/output_router.rs` sends released messages to other nodes, or to the waiting client.
 //!
 //! A read of many keys does not run in the loop. It waits until the node has applied everything
 //! that the read must see (`requests/barrier.rs`), and then reads the state that the loop publishes
 //! (`requests/applied_state.rs`).
-//!
-//! # When may a PUT be answered?
-//!
-//! A PUT is answered once this node has decided and applied its entry, and has synced everything
-//! that it saved up to then. An entry is decided once a majority has voted for it, and each voter
-//! syncs its vote before sending it. So an answered write survives any crash. `driver/batch.rs`
-//! holds the answer back until then.
 //!
 //! Neither the driver nor the code that runs its disk jobs depends on threads or a clock. So tests
 //! run the same loop with a simulated time, network and disk.
@@ -56,7 +46,7 @@ pub(crate) mod thread;
 
 pub(crate) use channels::ParticipationStatus;
 pub use channels::{Common, NumberedRequest, Status};
-pub use driver::disk::{DiskJob, DiskJobCompletion, Outcome};
+pub use driver::disk::{DiskJob, DiskJobCompletion};
 pub use driver::output_router::Envelope;
 pub use driver::output_router::{OutputRouter, Peers};
 pub use driver::{ReplicaDriver, Settings};

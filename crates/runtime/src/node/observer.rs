@@ -11,7 +11,7 @@ use stateright::actor::Id;
 /// Watches the nodes that run on one simulated machine, one after the other.
 pub trait Observer<M: Hosted>: Send + Sync {
     /// The node `id` starts with the state `stored`.
-    fn started(&self, id: Id, node: &NodeHandle<M>, stored: Option<&StoredOf<M>>);
+    fn started(&self, id: Id, node: &NodeHandle<M>, stored: &StoredOf<M>);
 
     /// The node's store has reported that `value` is durable.
     fn committed(&self, value: &StoredOf<M>);

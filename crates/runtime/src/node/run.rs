@@ -6,7 +6,7 @@
 //! it as tasks: see [`Thread`].
 
 use super::channels::{NodeLoopInput, ParticipationStatus};
-use super::driver::disk::{DiskJob, DiskJobCompletion, Outcome};
+use super::driver::disk::{DiskJob, DiskJobCompletion};
 use super::driver::output_router::{OutputRouter, Peers};
 use super::driver::{ReplicaDriver, Settings};
 use super::event_loop::{EventLoop, LoopChannels};
@@ -22,6 +22,7 @@ use crate::options::Options;
 use crate::storage::Store;
 use crate::telemetry::trace::Trace;
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
+use paxos_consensus::node::Completion;
 use paxos_consensus::replica;
 use paxos_consensus::replica::configuration::Configurations;
 use std::sync::atomic::Ordering::SeqCst;
@@ -60,12 +61,12 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
     let quota = options.etcd_quota();
     settings.options.validate()?;
     store.allow_compaction(Configurations::new(settings.configuration.clone()));
-    let stored = stored.or_else(|| Some(store.identity().initial_durable_state()));
+    let stored = stored.unwrap_or_else(|| store.identity().initial_durable_state());
     let usage = store.usage();
     let router = Arc::new(OutputRouter::with_memory_gauge(settings.id, peers, trace, memory));
-    router.start_granting(&mut *store, stored.as_ref());
+    router.start_granting(&mut *store, &stored);
     let NodeChannels { handle, inbox, publish } = NodeHandle::with_channels(&router, settings.inputs_max, admission);
-    observe(|observer| observer.started(settings.id, &handle, stored.as_ref()));
+    observe(|observer| observer.started(settings.id, &handle, &stored));
     let [store_router, disk_router, keepalive_router] = [(); 3].map(|()| router.clone());
     store.on_long_commit(Box::new(move || store_router.keepalive.set_is_writing_snapshot(true)));
     let (jobs, job_receiver) = bounded(1);
@@ -84,7 +85,7 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
     })?;
     let closing = NodeShutdownGuard { shared: shared.clone(), router: router.clone() };
     let actor = spawn_thread("actor", async move {
-        let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
+        let mut driver = ReplicaDriver::new(&settings, Some(stored), usage, router.clone(), rand::random(), now());
         if pipeline > 0 {
             driver.use_fixed_pipeline();
         }
@@ -143,14 +144,11 @@ async fn run_disk_thread<M: Hosted>(
         if syncs {
             host::simulate(Work::Commit).await;
         }
-        let mut completion = job.run(store, router, &now);
+        let completion = job.run(store, router, &now);
         drop(timed_commit);
         idle_at = now() + STORE_IDLE_DELAY;
-        if let Outcome::Full { stored, .. } = &mut completion.outcome {
-            stored.get_or_insert_with(|| store.identity().initial_durable_state());
-        }
-        let has_work = !matches!(&completion.outcome, Outcome::Committed(to_self, _) if to_self.is_empty());
-        if matches!(completion.outcome, Outcome::Committed(..))
+        let has_work = completion.result.as_ref().map_or(true, Completion::is_urgent);
+        if completion.result.as_ref().is_ok_and(Completion::is_committed)
             && let Some(idle_loop) = shared.try_lock_idle()
         {
             idle_loop.handle_input(NodeLoopInput::Committed(completion));

@@ -55,7 +55,6 @@ use paxos_consensus::replica::configuration::Configurations;
 use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::free_space::{Credit, FreeSpace};
 pub(crate) use paxos_storage::{SpaceClass, delta::changes_snapshots};
-pub(crate) use space::class::classify_commit_by_space_use;
 pub use space::{
     budget::{DataSpace, restore_limit_bytes},
     estimates::free_bytes_required_for_store,

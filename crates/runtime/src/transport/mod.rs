@@ -12,7 +12,7 @@
 //! 3. `tcp.rs` and `udp.rs`: the peer's queue task takes the message out of the queue and sends it.
 //! 4. At the peer, a task of `tcp.rs` or `udp.rs` receives the message; over TCP it is a frame
 //!    (`wire/tcp_frames.rs`). `wire/codec/mod.rs` decodes it within a bounded amount of memory
-//!    (`paxos_consensus::encoding`), and checks its keys and values (`machine/client_limits.rs`).
+//!    (`paxos_consensus::encoding`), and checks its keys and values (`node::limits` there).
 //! 5. The message is queued for the peer's node loop, by
 //!    [`NodeHandle::deliver`](crate::node::NodeHandle::deliver).
 

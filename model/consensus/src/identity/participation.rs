@@ -13,7 +13,7 @@ use crate::replica::ballot::Slot;
 use crate::replica::message::Message;
 
 /// Whether a node may vote, lead and serve clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Participation {
     /// The node votes, serves clients and may lead.
@@ -43,7 +43,7 @@ impl Participation {
         }
     }
 
-    /// Whether the runtime may pass `message`, which comes from a peer or a client, to the replica.
+    /// Whether the node may pass `message`, which comes from a peer or a client, to the replica.
     pub fn takes_message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
         self,
         message: &Message<C, R, Q, A, P, I>,

@@ -10,8 +10,8 @@
 //! | `inputs.rs` | what the node has measured |
 //!
 //! Only [`State::durable`] survives a crash, as it was last saved. Everything else in [`State`] is
-//! lost and is rebuilt in `on_start`. A handler saves at most once, and the runtime lets none of
-//! its messages leave before that save is synced.
+//! lost and is rebuilt in `on_start`. A handler saves at most once, and the
+//! [node](crate::node) lets none of its messages leave before that save is synced.
 //!
 //! # A write, from request to answer
 //!

@@ -7,7 +7,7 @@ use paxos_consensus::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 
 /// A question to all voters.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Question {
     /// Asks to restart the timers of leases.
     Renew {

@@ -5,7 +5,7 @@ use crate::{Expiry, Lease};
 use std::collections::BTreeMap;
 
 /// The answers to one question that have arrived so far.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Hash)]
 pub struct Tally {
     question: Question,
     /// The number of voters that were asked. It decides only how long the node waits, and what it
@@ -94,6 +94,11 @@ impl Tally {
     /// Returns the lease at `index` in a [`Question::Renew`], if its renewal is acknowledged.
     pub fn renewed(&self, index: usize) -> Option<Lease> {
         if let Verdict::Renewed(lease) = self.verdict_of_quorum(index)? { Some(lease) } else { None }
+    }
+
+    /// Returns [`Tally::renewed`] for each lease of the question, in its order.
+    pub fn renewals(&self) -> Vec<Option<Lease>> {
+        (0..self.question.lease_count()).map(|index| self.renewed(index)).collect()
     }
 
     /// Returns the expiries of a [`Question::Consent`] that may be proposed.

@@ -3,10 +3,12 @@
 
 use super::checked_machine::CheckedMachine;
 use super::seen::Seen;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::client_requests::ReadStage;
 use paxos_consensus::replica::inputs::{HandoverTarget, ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
 use paxos_consensus::replica::message::{Act, Message, Operation, operation_bytes};
-use paxos_consensus::replica::{Role, Timer};
+use paxos_consensus::replica::{Role, State, Timer};
 use paxos_consensus::trace::Input;
 
 /// Reports a step that is required to save its decisions, but does not.
@@ -44,17 +46,26 @@ pub(super) fn ignores_measurements<S: CheckedMachine>(
 }
 
 fn beyond_credit<S: CheckedMachine>(measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
+    let Role::Leading(before) = &seen.before.role else { return None };
+    proposals_beyond_credit(measured, before.next, seen.after)
+}
+
+/// Reports an entry with a value, from slot `first` on, that does not end within the credit. A full
+/// disk stores an entry whole or not at all.
+pub(crate) fn proposals_beyond_credit<S: StateMachine>(
+    measured: &RuntimeMeasurements,
+    first: Slot,
+    state: &State<S>,
+) -> Option<String> {
     let credit = if measured.lacks_memory { 0 } else { measured.credit? };
-    let (Role::Leading(before), Role::Leading(after)) = (&seen.before.role, &seen.after.role) else { return None };
+    let Role::Leading(leader) = &state.role else { return None };
+    let is_value =
+        |it: &_| matches!(it, Operation::InSession { act: Act::Apply(command), .. } if S::adds_data(command));
     let mut bytes = 0;
-    for (slot, proposal) in after.proposals.range(before.next..) {
-        for operation in proposal.entry.operations() {
-            bytes += operation_bytes::<S>(operation) as u64;
-            if bytes > credit
-                && matches!(operation, Operation::InSession { act: Act::Apply(command), .. } if S::adds_data(command))
-            {
-                return Some(format!("proposes {bytes} bytes up to a value in slot {slot}, with a credit of {credit}"));
-            }
+    for (slot, proposal) in leader.proposals.range(first..) {
+        bytes += proposal.entry.operations().iter().map(operation_bytes::<S>).sum::<usize>() as u64;
+        if bytes > credit && proposal.entry.operations().iter().any(is_value) {
+            return Some(format!("proposes {bytes} bytes up to a value in slot {slot}, with a credit of {credit}"));
         }
     }
     None

@@ -271,13 +271,14 @@ fn miscounted<S: CheckedMachine>(before: &State<S>, after: &State<S>, extent: Ex
 
 /// Reports a replica that truncates a slot which a lagging member will ask for next. A joining node
 /// asks for slot 0, but needs no entry before its snapshot. That request may arrive late, when the
-/// node has installed the snapshot.
+/// node has installed the snapshot. A node that the log no longer lists is owed nothing.
 fn truncated_too_early<S: CheckedMachine>(seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let first = state.durable.first();
     if let Some((src, Message::Fetch { from, .. })) = seen.delivered()
         && let Some(served) = state.serving.get(&src)
         && (first..served.needs()).contains(from)
         && !(*from == 0 && state.executor.level() > 0)
+        && !state.executor.settings.as_ref().is_some_and(|settings| is_left_out(&settings.configurations, src))
     {
         let other = usize::from(src);
         let needs = served.needs();

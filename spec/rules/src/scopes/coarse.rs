@@ -183,9 +183,9 @@ impl<W: Coarse> Space for CoarseSpace<W> {
     }
 }
 
-/// Runs the search of a [`StandaloneScope`](super::standalone::StandaloneScope) whose world needs
-/// no host configuration.
+/// Runs the search of a [`StandaloneScope`](super::standalone::StandaloneScope).
 pub(crate) fn explore<W: Coarse + Send + Sync>(
+    host_configs: Vec<W::HostConfig>,
     script: Vec<W::Action>,
     moves: Vec<(u8, Vec<W::Action>)>,
     recovering: Vec<usize>,
@@ -193,7 +193,6 @@ pub(crate) fn explore<W: Coarse + Send + Sync>(
 ) -> Found {
     let name = "";
     let description = "";
-    let host_configs = Vec::new();
     let witnesses = witnesses.to_vec();
     CoarseScope::<W> { name, description, default: true, host_configs, script, moves, recovering, witnesses }
         .model()
@@ -300,7 +299,7 @@ impl<W: Coarse> CoarseScope<W> {
 }
 
 /// Builds the counterexample for `path`, whose last step violates `property`.
-pub(super) fn story<A: Display>(scope: &str, property: &str, path: &[A], why: &str) -> Counterexample {
+pub(crate) fn story<A: Display>(scope: &str, property: &str, path: &[A], why: &str) -> Counterexample {
     let step = |(number, action): (usize, &A)| StoryStep {
         number,
         actor: scope.into(),

@@ -9,8 +9,6 @@ pub mod combinations;
 pub mod display;
 pub mod explanation;
 pub mod fields;
-pub mod full_disks;
-pub mod full_node_behind;
 pub mod identity;
 pub mod laws;
 pub mod machine;

@@ -44,8 +44,7 @@ const PAUSE: i64 = 1000;
 /// The clock reading at the operator's first command.
 pub(super) const CLOCK: i64 = 1 << 50;
 
-pub const SCOPES: [StandaloneScope; 4] = [
-    super::served::SCOPE,
+pub const SCOPES: [StandaloneScope; 3] = [
     StandaloneScope {
         name: "lost-majority",
         description: "After each way back from a lost majority, also twice, no revision is given out again.",
@@ -88,7 +87,7 @@ pub const SCOPES: [StandaloneScope; 4] = [
 ];
 
 fn scope(moves: Vec<(u8, Vec<RecoveryStep>)>, witnesses: &[&'static str]) -> Found {
-    coarse::explore::<LostMajorityWorld>(vec![WriteOld("012")], moves, Vec::new(), witnesses)
+    coarse::explore::<LostMajorityWorld>(Vec::new(), vec![WriteOld("012")], moves, Vec::new(), witnesses)
 }
 
 #[derive(Clone, Debug)]

@@ -3,6 +3,7 @@
 //! - [`standalone`] compares the store with a reference model, without replicas.
 //! - [`replicated`] runs it on real replicas, in coarse steps.
 //! - [`messages`] runs it on real replicas, one message at a time.
+//! - [`nodes`] runs it on whole nodes, with disks and leases.
 //! - [`lease_quorum`] runs the renewals of leases in the memory of a quorum.
 //! - `lost_majority` runs it through recoveries and restores.
 //!
@@ -12,8 +13,8 @@
 pub mod lease_quorum;
 mod lost_majority;
 pub mod messages;
+pub mod nodes;
 pub mod replicated;
-mod served;
 pub mod standalone;
 mod words;
 

@@ -4,9 +4,7 @@
 #[doc(inline)]
 pub use paxos_rules::scopes::standalone::{Found, Method, StandaloneScope, scope};
 
-use super::{
-    anywhere, comparisons, full_disks, full_node_behind, identity_laws, machine, plan_laws, settings_operations, widths,
-};
+use super::{anywhere, comparisons, identity_laws, machine, plan_laws, settings_operations, widths};
 
 /// The scopes that take one step from every state that the proved invariant allows.
 const INDUCTIVE: [StandaloneScope; 5] = [
@@ -28,8 +26,7 @@ pub fn all() -> Vec<StandaloneScope> {
         &[machine::SCOPE, comparisons::SCOPE],
         &INDUCTIVE,
         &[settings_operations::SCOPE],
-        &full_disks::SCOPES,
-        &full_node_behind::SCOPES,
+        &paxos_rules::store::nodes::SCOPES,
         &[identity_laws::SCOPE, widths::SCOPE],
         crate::rules::storage::SCOPES,
         &crate::rules::storage::OPERATOR,

@@ -38,11 +38,15 @@ pub(super) async fn inject(cluster: &Cluster, fault: &Fault) {
 
 async fn restart_during(cluster: &Cluster, fault: &Fault, targets: &[&Member]) {
     let mut random = Random::new(cluster.plan.seed, 300 + fault.at.as_millis() as u64);
+    // A restart would only end a pause. So a peer restarts instead, and the paused member then
+    // finds the messages of several of its runs.
+    let peer = cluster.current_members().find(|member| targets.iter().all(|target| target.index != member.index));
+    let restarted = if fault.kind == FaultKind::Pause && peer.is_some() { peer.as_slice() } else { targets };
     for _ in 0..fault.restarts {
         let pause_ms_max = *random.pick(&[200, 1500, fault.lasts.as_millis() as u64 + 500]);
         sleep(Duration::from_millis(random.below(pause_ms_max))).await;
         let loses_power = random.percent(50);
-        for member in targets.iter().filter(|member| member.machine.is_running()) {
+        for member in restarted.iter().filter(|member| member.machine.is_running()) {
             journal::note(format_args!(
                 "FAULT: m{} restarts{}",
                 member.index,

@@ -240,7 +240,7 @@ impl MemberObserver {
 }
 
 impl Observer<Mvcc> for MemberObserver {
-    fn started(&self, id: Id, node: &NodeHandle<Mvcc>, stored: Option<&Stored>) {
+    fn started(&self, id: Id, node: &NodeHandle<Mvcc>, stored: &Stored) {
         let mut state = self.member.state();
         state.id = Some(id);
         state.node = Some(node.clone());
@@ -250,7 +250,7 @@ impl Observer<Mvcc> for MemberObserver {
         }
         drop(state);
         self.member.has_started.notify_waiters();
-        self.check(|invariants, machine| invariants.check_loaded(machine, id, &stored.cloned().unwrap_or_default()));
+        self.check(|invariants, machine| invariants.check_loaded(machine, id, stored));
     }
 
     fn committed(&self, value: &Stored) {

@@ -1,11 +1,8 @@
-//! Routes the replica's outgoing messages: to clients, to other nodes, or back to this node.
-//!
-//! A message may be sent only after all state saved before it is synced to disk. This file does not
-//! check that: `batch.rs` and `disk.rs` hold each message back until then.
+//! Sends the messages that the node has released, to clients or to other nodes.
 
-use super::batch::OutgoingMessages;
 use super::keepalive::KeepaliveState;
 use super::space_credit::SpaceCredit;
+use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::LeaseChannels;
@@ -13,13 +10,12 @@ use crate::node::flow::{AddressedMessages, Links, SharedOutboundFilter};
 use crate::node::health::health_samples::HealthSamples;
 use crate::node::health::round_trips::RoundTripTracker;
 use crate::node::requests::pending_requests::{ClientAnswer, PendingRequests};
-use crate::storage::Store;
 use crate::telemetry::group;
 use crate::telemetry::trace::Trace;
-use crate::{MessageOf, StoredOf};
 use parking_lot::Mutex;
 use parking_lot::MutexGuard;
 use paxos_consensus::kv::Kv;
+use paxos_consensus::node::Released;
 use paxos_consensus::replica::free_space::Report;
 use paxos_consensus::replica::message::Message;
 use stateright::actor::Id;
@@ -79,8 +75,7 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
     }
 }
 
-/// Sends the replica's messages to peers, to clients, or back to this node, once the state on which
-/// they depend is synced.
+/// Sends the node's messages to peers and clients. The loop and the disk thread share it.
 pub struct OutputRouter<M: Hosted = Kv> {
     pub(crate) id: Id,
     pub(crate) peers: Arc<dyn Peers<M>>,
@@ -135,13 +130,6 @@ impl<M: Hosted> OutputRouter<M> {
         self.space_credit.lock()
     }
 
-    /// Computes how many bytes of entries this node initially promises the leader to store (its
-    /// *credit*), from the free space of `store` and from the durable state `stored`. Call this
-    /// before a driver starts.
-    pub fn start_granting<S: Store<M> + ?Sized>(&self, store: &mut S, stored: Option<&StoredOf<M>>) {
-        self.lock_space_credit().grant_initial_credit(store, &stored.cloned().unwrap_or_default());
-    }
-
     /// Repeats heartbeats or their acknowledgements if the node is busy: see `keepalive.rs`. Call
     /// this once every `pause`, the interval between heartbeats.
     pub fn keep_alive(&self, pause: std::time::Duration, now: Instant) {
@@ -159,25 +147,17 @@ impl<M: Hosted> OutputRouter<M> {
         &self.clients
     }
 
-    /// Sends `messages` in order, together with any delayed heartbeat that is due at `now`. Returns
-    /// the messages that the node has addressed to itself.
-    pub(crate) fn dispatch_messages(
-        &self,
-        OutgoingMessages { messages, count }: &mut OutgoingMessages<M>,
-        now: Instant,
-    ) -> Vec<MessageOf<M>> {
-        let count = std::mem::take(count);
-        if let Some(trace) = self.trace.as_ref().filter(|_| count > 0) {
+    /// Sends `messages` in order, together with any delayed heartbeat that is due at `now`.
+    pub(crate) fn dispatch_messages(&self, Released { messages, count }: Released<M>, now: Instant) {
+        if let (Some(trace), 1..) = (&self.trace, count) {
             trace.record_messages_sent(count);
         }
-        let mut to_self = Vec::new();
         let mut answers = Vec::new();
         // Equal messages to several nodes are joined, so that they are encoded once.
         let mut to_peers = AddressedMessages::<M>::new();
-        for (dst, message) in messages.drain(..) {
+        for (dst, message) in messages {
             match message {
                 Message::Reply { number, outcome } => answers.push((number, ClientAnswer::Outcome(outcome))),
-                message if dst == self.id => to_self.push(message),
                 message => {
                     self.round_trips.record_sent::<M>(dst, &message, now);
                     match to_peers.last_mut() {
@@ -187,12 +167,10 @@ impl<M: Hosted> OutputRouter<M> {
                 }
             }
         }
-        messages.shrink_to(64);
         let leaving = self.outbound.lock().messages_to_send_now(to_peers, now);
         self.send(leaving);
         // Answer the clients after sending to the peers. Waking many clients takes time, and the
         // messages to the peers can travel meanwhile.
         self.clients.send_answers(answers, now);
-        to_self
     }
 }

@@ -53,12 +53,12 @@ impl<M: Hosted> ReplicaDriver<M> {
         let unapplied = state.executor.applied..state.durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
         // Snapshots are slow: taking one frees all log entries that it covers, and committing it
         // frees the old snapshot.
-        let snapshot_interval = state.executor.snapshot_every(&self.replica.options);
+        let snapshot_interval = state.executor.snapshot_every(&self.node.replica().options);
         // An interval of 0 means that there are no regular snapshots.
         let position = unapplied.start.checked_rem(snapshot_interval);
         let is_between_snapshots = position
             .is_none_or(|position| position + 1 + (INLINE_OPERATIONS_MAX as u64) < snapshot_interval)
-            && self.stored.snapshot.applied == state.durable.snapshot.applied;
+            && self.node.stored().snapshot.applied == state.durable.snapshot.applied;
         M::HAS_QUICK_QUERIES
             && is_between_snapshots
             && is_steady
@@ -66,7 +66,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             && unapplied.enumerate().all(|(count, slot)| {
                 count < INLINE_OPERATIONS_MAX && state.durable.log.get(&slot).is_some_and(is_quick_to_apply)
             })
-            && !(self.space.is_full() || self.is_stalled() || state.differs.is_some())
+            && !(self.node.is_full() || self.is_stalled() || state.differs.is_some())
             && self.admits()
     }
 }

@@ -10,14 +10,12 @@
 
 use super::space_credit::LearnerSpace;
 use super::{ReplicaDriver, is_learner};
-use crate::RequestOf;
 use crate::machine::Hosted;
-use crate::memory::{MemoryHeadroom, MemoryPressure};
+use crate::memory::MemoryPressure;
 use crate::storage::space::budget::value_share_bytes;
 use crate::storage::space::reserve::IN_FLIGHT_ENTRY_BYTES_MIN;
 use crate::storage::{EtcdQuota, Usage};
-use paxos_consensus::replica::message::{Act, Request};
-use paxos_consensus::replica::{Role, State};
+use paxos_consensus::replica::Role;
 
 /// All members together keep at most the free space divided by this number in flight. A value may
 /// take twice its size on disk, and the free space is measured a commit late.
@@ -56,7 +54,7 @@ pub(super) struct SpaceAdmission {
     /// The number of nodes that admit writes. At least 1.
     members: u64,
     /// The space for the values that were admitted since the resend timer last fired, in bytes.
-    admitted_since_tick: u64,
+    pub(super) admitted_since_tick: u64,
     /// Whether the log last said that values are refused.
     has_logged_refusal: bool,
 }
@@ -86,60 +84,35 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// at once.
     pub(super) fn has_space_in_flight(&self, in_flight: u64) -> bool {
         let SpaceAdmission { members, admitted_since_tick, .. } = self.space_admission;
-        let own = self.space.free_bytes();
-        let at_quorum = self.space.space_credit.grant.report.free_at_quorum;
+        let own = self.node.free_bytes();
+        let at_quorum = self.environment.space.free_at_quorum;
         // If other nodes have much less space, this node learns of its use only once per tick.
         let uncounted = if at_quorum < own / 2 { in_flight.max(admitted_since_tick) } else { in_flight };
         let free = if self.request_constraints.lacks_memory { 0 } else { own.min(at_quorum) };
         free == 0 || uncounted <= in_flight_bytes_max(free, members)
     }
 
-    /// Returns false if `request` writes a value for which this node or a quorum lacks space or
-    /// memory. Otherwise counts the value as admitted.
-    pub(super) fn try_admit_value(&mut self, request: &RequestOf<M>) -> bool {
-        let Request::Write { act: Act::Apply(command), .. } = request else { return true };
-        if !M::brings_values(command) {
-            return true;
-        }
-        let at_quorum =
-            self.free_at_quorum.unwrap_or_else(|| self.reports.quorum_free_space(&self.replica, self.state()));
-        self.free_at_quorum = Some(at_quorum);
-        let lacks_memory = self.request_constraints.lacks_memory || self.pressure == MemoryPressure::Exhausted;
-        let bytes = M::size(command) as u64;
-        let fits = !lacks_memory && bytes < self.space.free_bytes().min(at_quorum);
-        if fits {
-            self.space_admission.admitted_since_tick += bytes + M::space_overhead_bytes(command) as u64;
-        }
-        fits
-    }
-
-    /// Whether this node, if it leads, proposes no values of other nodes. Beyond its quota it still
-    /// does, as it would still vote for them: they were admitted, and can no longer be refused.
-    pub(super) fn holds_back_values(&self) -> bool {
-        self.pressure == MemoryPressure::Exhausted && self.router.memory.headroom() != MemoryHeadroom::Enough
-    }
-
     /// Updates what a leader reports as the free space of a quorum. Call this each time the resend
-    /// timer fires.
-    pub(super) fn update_space_on_tick(&mut self, state: &State<M>) {
-        let must_refuse = matches!(state.role, Role::Leading(_)) && self.holds_back_values();
-        let free_at_quorum = if must_refuse { 0 } else { self.reports.quorum_free_space(&self.replica, state) };
+    /// timer has fired.
+    pub(super) fn update_space_on_tick(&mut self) {
+        let must_refuse = matches!(self.state().role, Role::Leading(_)) && self.environment.holds_back_values();
+        let free_at_quorum = if must_refuse { 0 } else { self.node.report().free_at_quorum };
         self.space_admission.admitted_since_tick = 0;
-        self.space.space_credit.grant.report.free_at_quorum = free_at_quorum;
-        self.router.lock_space_credit().grant.report.free_at_quorum = free_at_quorum;
+        self.environment.space.free_at_quorum = free_at_quorum;
+        self.router.lock_space_credit().free_at_quorum = free_at_quorum;
     }
 
     /// Measures the applied state against the quotas. Call this when that state has changed.
     pub(super) fn measure_applied_state(&mut self) {
         let state = self.state();
         let members =
-            state.executor.configurations(&self.replica.configurations).at(state.durable.decided).members.len();
+            state.executor.configurations(&self.node.replica().configurations).at(state.durable.decided).members.len();
         self.space_admission.members = members.max(1) as u64;
         self.space_admission.free_memory_bytes = M::free_memory_bytes(self.applied());
         if let Some(quota) = self.space_admission.quota {
             let used = self.applied().machine.data_etcd_bytes();
             self.space_admission.free_quota_bytes = quota.restore_limit_bytes().saturating_sub(used);
-            self.space.space_credit.free_in_quota = quota.free_bytes(used, self.request_constraints.awaits_restore);
+            self.environment.space.free_in_quota = quota.free_bytes(used, self.request_constraints.awaits_restore);
         }
         self.publish_free_space();
         self.log_change_of_fullness();
@@ -150,7 +123,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// peers.
     pub(super) fn publish_free_space(&mut self) {
         let SpaceAdmission { free_memory_bytes, free_quota_bytes, members, .. } = self.space_admission;
-        let credit = &mut self.space.space_credit;
+        let credit = &mut self.environment.space;
         let shared = credit.data_space.shared_free_bytes.min(free_quota_bytes).min(free_memory_bytes);
         // Only one node writes a restore, which was checked as a whole.
         credit.free_share = if self.request_constraints.awaits_restore {
@@ -163,36 +136,35 @@ impl<M: Hosted> ReplicaDriver<M> {
         published.free_share = credit.free_share;
         published.free_in_quota = credit.free_in_quota;
         drop(published);
-        self.reports.record_report(self.id, credit.own_report());
-        self.free_at_quorum = None;
+        self.node.limit_free_space(credit.free_bytes_max());
     }
 
     /// Decides whether this node, if it is a learner, has the space to become a voter.
     pub(super) fn update_learner_space(&mut self) {
         let learner_space = is_learner(self.state(), self.id).then(|| self.learner_space()).flatten();
-        if std::mem::replace(&mut self.space.space_credit.learner_space, learner_space) != learner_space {
+        if std::mem::replace(&mut self.environment.space.learner_space, learner_space) != learner_space {
             self.router.lock_space_credit().learner_space = learner_space;
         }
     }
 
     /// Returns `None` if the node accepts values.
     fn learner_space(&self) -> Option<LearnerSpace> {
-        if self.space.is_full() || self.pressure == MemoryPressure::Exhausted {
+        if self.node.is_full() || self.environment.pressure == MemoryPressure::Exhausted {
             return Some(LearnerSpace::TooSmall);
         }
-        if self.space.free_bytes() > 0 {
+        if self.node.free_bytes() > 0 {
             return None;
         }
         // Nodes do not know each other's limits. But clients can fill a store only a little beyond
         // its limit, so this node's limit is lower than a quorum's if the data is far beyond it, or
         // if a quorum is far from full.
-        let credit = &self.space.space_credit;
+        let credit = &self.environment.space;
         let quota = self.space_admission.quota;
         let exceeds_limit = credit.data_space.live_bytes > credit.data_space.restore_limit_bytes
             || quota.is_some_and(|quota| self.applied().machine.data_etcd_bytes() > quota.restore_limit_bytes());
         let store_limit = self.router.health_samples.disk_space().0.limit;
         let limit = quota.map_or(store_limit, |quota| quota.bytes().min(store_limit));
-        let is_quorum_nearly_full = credit.grant.report.free_at_quorum <= limit / 12;
+        let is_quorum_nearly_full = credit.free_at_quorum <= limit / 12;
         Some(if is_quorum_nearly_full && !exceeds_limit {
             LearnerSpace::AsFullAsQuorum
         } else {
@@ -202,7 +174,7 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Logs when the node begins or ceases to refuse values.
     pub(super) fn log_change_of_fullness(&mut self) {
-        let is_refusing = self.space.free_bytes() == 0;
+        let is_refusing = self.node.free_bytes() == 0;
         if std::mem::replace(&mut self.space_admission.has_logged_refusal, is_refusing) == is_refusing {
             return;
         }
@@ -211,7 +183,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             return;
         }
         let Usage { used, limit } = match self.space_admission.quota {
-            Some(quota) if self.space.space_credit.free_in_quota == 0 => {
+            Some(quota) if self.environment.space.free_in_quota == 0 => {
                 Usage { used: self.applied().machine.data_etcd_bytes(), limit: quota.bytes() }
             }
             _ => self.router.health_samples.disk_space().0,

@@ -6,8 +6,7 @@ use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::memory::MemoryHeadroom;
 use crate::memory::MemoryPressure;
-use crate::storage::{DataSpace, Store, Usage};
-use paxos_consensus::replica::durable::Durable;
+use crate::storage::{DataSpace, Store};
 use paxos_consensus::replica::free_space::{FreeSpace, GrantedSpaceCredit, Report};
 
 /// A node's free disk space, and its credit: the bytes of entries that it has promised the leader
@@ -19,6 +18,10 @@ pub(crate) struct SpaceCredit {
     /// Whether the store compacts its log with each commit: see [`Store::compacts`].
     pub(crate) compacts: bool,
     pub(crate) grant: GrantedSpaceCredit,
+    /// Whether a store that reserves no space is near its limit. It then reports no space at all.
+    is_nearly_full: bool,
+    /// What the node reports as the free space of a quorum, in bytes.
+    pub(crate) free_at_quorum: u64,
     /// The size of the largest possible entry, in bytes. The store must reserve at least this much
     /// space.
     pub(crate) entry_bytes: usize,
@@ -45,18 +48,14 @@ pub(crate) enum LearnerSpace {
     AsFullAsQuorum,
 }
 
-/// The durable state that a store held before a commit, and the state that it holds afterwards.
-pub(crate) struct DurableStateChange<'a, M: Hosted> {
-    pub(crate) before: &'a Durable<M>,
-    pub(crate) after: &'a Durable<M>,
-}
-
 impl Default for SpaceCredit {
     fn default() -> Self {
         SpaceCredit {
             free_space: None,
             compacts: false,
-            grant: GrantedSpaceCredit { report: Report::UNLIMITED, ..GrantedSpaceCredit::default() },
+            grant: GrantedSpaceCredit::UNLIMITED,
+            is_nearly_full: false,
+            free_at_quorum: u64::MAX,
             entry_bytes: 0,
             writers: 1,
             data_space: DataSpace::default(),
@@ -68,56 +67,27 @@ impl Default for SpaceCredit {
 }
 
 impl SpaceCredit {
-    /// Computes how many bytes of entries a starting node promises the leader to store, from the
-    /// free space of `store` and from the durable state `stored`.
-    pub(crate) fn grant_initial_credit<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
-        if let Some(free_space) = store.free_space() {
-            self.grant = GrantedSpaceCredit::assumed_after_restart(stored, free_space);
-        }
-        self.refresh_from_free_space(store, None);
-    }
-
-    /// Reads the free space of `store`, updates how many bytes of entries this node promises the
-    /// leader to store, and tells the store to keep that space reserved. Pass `change` after a
-    /// commit.
-    pub(crate) fn refresh_from_free_space<M: Hosted, S: Store<M> + ?Sized>(
-        &mut self,
-        store: &mut S,
-        change: Option<DurableStateChange<'_, M>>,
-    ) {
+    /// Tells `store` how much space to reserve, and reads its free space.
+    pub(crate) fn measure<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S) -> Option<FreeSpace> {
         store.expect_entries(self.entry_bytes);
         store.expect_writers(self.writers);
         self.free_space = store.free_space();
         self.data_space = store.data_space();
         self.compacts = store.compacts();
-        match (self.free_space, change) {
-            (Some(free_space), Some(DurableStateChange { before, after })) => {
-                self.grant.renew_after_commit(before, after, free_space)
-            }
-            (Some(free_space), None) => self.grant.update_free_space(free_space),
-            (None, _) => self.update_from_usage(store.usage()),
-        }
-        store.owe(self.grant.owed_credit);
+        self.is_nearly_full = self.free_space.is_none() && store.usage().is_nearly_full();
+        self.free_space
     }
 
-    /// Updates the free space that is reported to the peers, for a store that does not reserve disk
-    /// space in advance. The report says "unlimited" until `usage` is near the store's limit, and
-    /// zero from then on. Does nothing for other stores.
-    pub(crate) fn update_from_usage(&mut self, usage: Usage) {
-        if self.free_space.is_none() {
-            let report = if usage.is_nearly_full() { Report::default() } else { Report::UNLIMITED };
-            self.grant.report = Report { free_at_quorum: self.grant.report.free_at_quorum, ..report };
-        }
-    }
-
-    /// Returns the node's credit, and its free space within all limits on disk.
-    pub(crate) fn own_report(&self) -> Report {
-        Report { free: self.grant.report.free.min(self.free_in_quota).min(self.free_share), ..self.grant.report }
+    /// Returns the limit that quotas and shares put on the size of a value, in bytes.
+    pub(crate) fn free_bytes_max(&self) -> u64 {
+        if self.is_nearly_full { 0 } else { self.free_in_quota.min(self.free_share) }
     }
 
     /// Returns the report of free space to send to the peers.
     pub(crate) fn free_space_report(&self, memory: Gauge) -> Report {
-        let mut report = self.own_report();
+        let own = if self.is_nearly_full { Report::default() } else { self.grant.report };
+        let mut report =
+            Report { free: own.free.min(self.free_bytes_max()), free_at_quorum: self.free_at_quorum, ..own };
         // A node that is out of memory drops proposed values. If such a value needed this node's
         // vote, its slot would stay undecided and block later deletes, which could free memory. So
         // tell the leader that this node can accept no more bytes.
@@ -135,6 +105,6 @@ impl SpaceCredit {
 
     /// Whether free space is so low that the node must truncate its log, or may refuse values.
     pub(crate) fn is_free_space_low(&self) -> bool {
-        self.free_space.map_or(self.grant.report.free == 0, |free_space| free_space.is_tight || self.compacts)
+        self.free_space.map_or(self.is_nearly_full, |free_space| free_space.is_tight || self.compacts)
     }
 }

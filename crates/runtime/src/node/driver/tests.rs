@@ -1,44 +1,11 @@
 use super::*;
-use crate::Stored;
 use crate::node::ClientAnswer;
-use crate::node::driver::disk::{self, DiskJob, DiskJobCompletion};
 use crate::node::fake::NoPeers;
 use crate::storage::memory::MemoryStore;
 use paxos_consensus::kv::{Command, Put};
-use paxos_consensus::replica::durable::Durable;
-use paxos_consensus::replica::message::{Act, Entry, Outcome};
+use paxos_consensus::replica::message::{Act, Outcome, Request};
 use paxos_consensus::replica::registration::{Registration, TEXT_MAX};
 use paxos_consensus::replica::settings::Change;
-
-/// A full store periodically tests whether there is free space again. That test must run before
-/// pending commits. Otherwise a steady stream of small commits, which still fit, would keep the
-/// node from noticing the free space.
-#[test]
-fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
-    let begin = Instant::now();
-    let id = Id::from(0);
-    let configuration = Configuration::of_voters(1);
-    let options = Options::default();
-    let settings = Settings { id, configuration, options, inputs_max: 1 };
-    let router = Arc::new(OutputRouter::<Kv>::new(id, Arc::new(NoPeers), None));
-    let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 100 }, router, 1, begin);
-    driver.awaits_disk = true;
-    let mut failed = Durable::default();
-    failed.log.insert(0, Entry::Noop);
-    let ended = |outcome, usage, at| DiskJobCompletion { outcome, usage, at, wants_applied: true };
-    let report = disk::Outcome::Full { why: "full".into(), failed: failed.into(), stored: Some(Stored::default()) };
-    driver.handle_disk_completion(ended(report, None, begin), begin).expect("the node continues");
-    assert!(driver.batch.save.is_some(), "the replica saves its new incarnation, which needs little space");
-    let due = driver.space.next_space_probe_at().expect("a full store has a probe scheduled");
-    assert!(matches!(driver.next_disk_job(due), Some(DiskJob::Probe(_))));
-    driver
-        .handle_disk_completion(
-            ended(disk::Outcome::Probed { has_room: false }, Some(Usage { used: 100, limit: 100 }), due),
-            due,
-        )
-        .expect("the node continues");
-    assert!(matches!(driver.next_disk_job(due), Some(DiskJob::Commit(_))), "after the probe comes the commit");
-}
 
 #[test]
 fn a_value_is_written_or_refused_at_once_when_the_memory_runs_out() {

@@ -17,6 +17,7 @@
 
 use super::shedding::{Shedding, WriteClass};
 use super::waiter::{WaitMode, WriteQueues};
+use crate::RequestOf;
 use crate::machine::Hosted;
 use crate::machine::sizes::{self, RequestSize};
 use crate::memory::Gauge;
@@ -24,9 +25,9 @@ use crate::memory::shares;
 use crate::node::Timeouts;
 use crate::node::channels::NumberedRequest;
 use crate::node::health::timeouts::transfer_time;
-use crate::{OutcomeOf, RequestOf};
 use parking_lot::Mutex;
 use paxos_consensus::kv::Kv;
+pub use paxos_consensus::node::ClientAnswer;
 use paxos_consensus::replica::message::{Act, Outcome, Refusal, Request, Uncertainty};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
@@ -75,18 +76,6 @@ fn overload_weight(bytes: usize) -> usize {
 pub fn is_priority_request<M: Hosted>(request: &RequestOf<M>) -> bool {
     let is_ordinary = matches!(request, Request::Write { act: Act::Apply(command), .. } if !M::is_urgent(command));
     !is_ordinary && sizes::request_memory_bytes::<M>(request) <= PRIORITY_REQUEST_BYTES_MAX
-}
-
-/// The answer that a waiting client gets.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClientAnswer<M: Hosted = Kv> {
-    /// The outcome that the replica reports.
-    Outcome(OutcomeOf<M>),
-    /// The request writes values for which the store has no space. It was not executed.
-    Full,
-    /// The outcome is unknown, as if the connection had broken: the replica restarted, the node
-    /// stopped, or the disk hangs.
-    Interrupted,
 }
 
 /// The error for a request that was not accepted, because the event loop's queue is full or the

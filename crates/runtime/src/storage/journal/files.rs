@@ -9,7 +9,7 @@ use crate::machine::Hosted;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::schema::highest_feature_level_of_entries;
 use crate::storage::space::full_disk::is_disk_full_error;
-use crate::storage::{OpenError, SpaceClass, Usage, classify_commit_by_space_use, journal};
+use crate::storage::{OpenError, SpaceClass, Usage, journal};
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::free_space::{Credit, FreeSpace};
@@ -201,7 +201,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn class(&self, before: &Durable<M>, value: &Durable<M>) -> SpaceClass {
-        classify_commit_by_space_use(before, value, self.granted_credit)
+        SpaceClass::of_commit(before, value, self.granted_credit)
     }
 
     fn journal_max(&self) -> usize {

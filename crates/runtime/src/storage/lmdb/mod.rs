@@ -43,10 +43,10 @@ use open_check::{
     VerifiedStore, complete_unnumbered_commit, find_unnumbered_commit, sync_data_file_at_open, verify_store,
 };
 use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::catching_up::changes_incoming_snapshot;
 use paxos_consensus::replica::durable::Durable;
 use paxos_storage::Fault;
 use paxos_storage::Start;
-use paxos_storage::delta::changes_incoming_snapshot;
 use schema::{TableSizes, Tables, highest_feature_level_in_commit};
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};

@@ -5,8 +5,6 @@
 
 use crate::Msg;
 use crate::machine::Hosted;
-use crate::machine::client_limits;
-use crate::machine::mvcc::COMMAND_BYTES_MAX;
 use crate::machine::sizes;
 use crate::machine::sizes::BYTES_PER_DECODED_ELEMENT;
 use crate::node::Envelope;
@@ -17,6 +15,7 @@ use paxos_consensus::replica::acceptor::VOTES_BYTES_MAX;
 use paxos_consensus::replica::free_space::Report;
 use paxos_consensus::replica::message::MessageOf;
 use paxos_consensus::replica::settings::WINDOW_MAX;
+use paxos_store::limits::COMMAND_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 /// An encoded message that is cheap to clone. This is `Bytes` and not `Arc<[u8]>`, because
@@ -114,7 +113,7 @@ pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
         rest if rest.is_empty() || !Report::goes_with::<M>(&message) => (None, rest),
         rest => postcard::take_from_bytes(rest).ok().map(|(report, rest)| (Some(report), rest))?,
     };
-    (rest.is_empty() && client_limits::is_allowed_from_peer::<M>(&message)).then_some((message, report))
+    (rest.is_empty() && paxos_consensus::node::limits::is_allowed_from_peer::<M>(&message)).then_some((message, report))
 }
 
 /// A seed for the checksums of all frames on a connection: the CRC-32 of the sender's

@@ -3,7 +3,7 @@
 
 use super::{decode_for, encode_for};
 use crate::MessageOf;
-use crate::machine::Hosted;
+use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::acceptor::VOTES_BYTES_MAX;
 use paxos_consensus::replica::ballot::Ballot;
 use paxos_consensus::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId, Vote};

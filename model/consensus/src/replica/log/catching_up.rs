@@ -20,6 +20,11 @@ use crate::machine::StateMachine;
 ///   gap.
 /// - The two states differ in their partly received snapshot.
 pub fn has_unstored_snapshot_data<S: StateMachine>(stored: &Durable<S>, value: &Durable<S>) -> bool {
+    value.first() > stored.decided || changes_incoming_snapshot(stored, value)
+}
+
+/// Whether two durable states differ in their partly received snapshot.
+pub fn changes_incoming_snapshot<S: StateMachine>(before: &Durable<S>, after: &Durable<S>) -> bool {
     let progress = |arriving: &Arriving<S>| (arriving.executor.applied, arriving.after.clone());
-    value.first() > stored.decided || value.arriving.as_ref().map(progress) != stored.arriving.as_ref().map(progress)
+    before.arriving.as_ref().map(progress) != after.arriving.as_ref().map(progress)
 }

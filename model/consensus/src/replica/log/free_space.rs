@@ -128,6 +128,10 @@ impl Report {
 }
 
 impl GrantedSpaceCredit {
+    /// The grant of a node that reserves no space, and so owes none.
+    pub const UNLIMITED: GrantedSpaceCredit =
+        GrantedSpaceCredit { report: Report::UNLIMITED, owed_credit: Credit { from: 0, bytes: 0 } };
+
     /// Returns the disk space that a node owes the leader when it starts with the state `stored` on
     /// its disk. The node does not remember how much space it promised before the restart, so it
     /// assumes the largest amount possible.
@@ -259,7 +263,7 @@ fn largest_amount_at_quorum(voters: &Configuration, mut amount: impl FnMut(Id) -
     })
 }
 
-fn adds_data<S: StateMachine>(operation: &Operation<S::Command>) -> bool {
+pub(crate) fn adds_data<S: StateMachine>(operation: &Operation<S::Command>) -> bool {
     matches!(operation, Operation::InSession { act: Act::Apply(command), .. } if S::adds_data(command))
 }
 

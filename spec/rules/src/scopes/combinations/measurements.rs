@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Random measurements for a node with these `peers`. `decided` is its number of decided slots, and
 /// `snapshot` is the slot of its snapshot.
-pub(super) fn draw(random: &mut Random, peers: &[Id], decided: Slot, snapshot: Slot) -> RuntimeMeasurements {
+pub(crate) fn draw(random: &mut Random, peers: &[Id], decided: Slot, snapshot: Slot) -> RuntimeMeasurements {
     let waits = [None, Some(Duration::ZERO), Some(Duration::ZERO), Some(Duration::from_millis(1))];
     let mut peer = || peers.get(random.next_below(peers.len() + 1)).copied();
     let route = peer();

@@ -18,7 +18,7 @@ mod clients;
 mod cluster;
 mod features;
 mod hosts;
-mod measurements;
+pub(crate) mod measurements;
 mod nearby;
 mod operator;
 mod schedule;
@@ -42,6 +42,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use workload::Workload;
 
 pub use scopes::SCOPES;
+pub(crate) use scopes::check_runs;
+pub(crate) use shorter::time_limit;
 
 /// The name that reports show for these runs, in place of a scope's name.
 pub const COMBINATIONS: &str = "combinations";
@@ -150,12 +152,12 @@ fn walk_with<M: Workload>(features: &Features<M>, random: Random, name: &str) ->
 }
 
 /// A line on how far a run was shortened, after a line break. Empty if it was not.
-fn describe_shortening(before: usize, after: usize) -> String {
+pub(crate) fn describe_shortening(before: usize, after: usize) -> String {
     if after < before { format!("\nOf its {before} steps, these {after} suffice.") } else { String::new() }
 }
 
 /// Convenience methods for a random number generator.
-trait Draw {
+pub(crate) trait Draw {
     fn one_in(&mut self, count: usize) -> bool;
     fn pick<T: Copy>(&mut self, among: &[T]) -> T;
 }

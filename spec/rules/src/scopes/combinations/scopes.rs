@@ -59,7 +59,7 @@ const HOSTS: StandaloneScope = StandaloneScope {
 const EXTRA_RUNS_MAX: u64 = 88;
 
 /// Checks `runs_min` runs, and then more until each of the `missing` witnesses was reached.
-fn check_runs(runs_min: u64, mut missing: Vec<&'static str>, run: fn(u64) -> Walked) -> Found {
+pub(crate) fn check_runs(runs_min: u64, mut missing: Vec<&'static str>, run: fn(u64) -> Walked) -> Found {
     let mut found = Found::default();
     for index in 0..runs_min + EXTRA_RUNS_MAX {
         if index >= runs_min && missing.is_empty() || time_is_up() {

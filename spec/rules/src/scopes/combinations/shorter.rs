@@ -17,7 +17,7 @@ use std::time::Duration;
 type Violation = (&'static str, String);
 
 /// How long a run may be shortened.
-pub(super) fn time_limit() -> Duration {
+pub(crate) fn time_limit() -> Duration {
     Duration::from_secs(context().0.shortening_seconds.min(10))
 }
 

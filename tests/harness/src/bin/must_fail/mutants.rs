@@ -7,7 +7,8 @@ use std::path::Path;
 const FAULT_MUTANTS: &str = "tests/faults/mutants";
 const SPEC_MUTANTS: &str = "spec/mutants";
 /// Mutants of `check` that also show under fault injection, with their verdicts.
-const SPEC_MUTANTS_FOR_FAULT_INJECTION: [(&str, &str); 3] = [
+const SPEC_MUTANTS_FOR_FAULT_INJECTION: [(&str, &str); 4] = [
+    ("reply-before-commit", LINEARIZABLE),
     ("read-without-round", LINEARIZABLE),
     ("local-read-after-restart", "local reads never go back"),
     ("conflict-answered-as-written", "every answer"),
@@ -38,8 +39,8 @@ const BY_SIMULATION: [(&str, &str); 40] = [
     ("progress-overtakes-events", "watch"),
     ("expiry-ignores-renewal", revisions::LEASES),
     ("watch-outlives-permission", revisions::PERMISSIONS),
-    // Of the runtime.
     ("reply-before-commit", DURABLE),
+    // Of the runtime.
     ("full-taken-for-done", ANY),
     ("votes-not-loaded", STORED),
     ("journal-unsynced", ANY),

@@ -69,8 +69,12 @@ fn outcome_of_both(call: &Call, first: Outcome, second: Outcome) -> Outcome {
     let is_abridged =
         |answer: &Answer| matches!(answer, Answer::Operation(OperationResponse::Txn(it)) if it.responses.is_empty());
     let is_large = |answer: &Answer| {
-        matches!(answer, Answer::Operation(OperationResponse::Txn(it))
-            if Response::Txn(it.clone()).size() > REMEMBERED_BYTES_MAX)
+        let txn = match answer {
+            Answer::Operation(OperationResponse::Txn(txn)) => txn.clone(),
+            Answer::Operation(only) => TxnResponse { succeeded: true, responses: vec![only.clone()] },
+            _ => return false,
+        };
+        Response::Txn(txn).size() > REMEMBERED_BYTES_MAX
     };
     let is_admin = matches!(call.user.rights, Rights::Admin);
     match (&first, &second) {

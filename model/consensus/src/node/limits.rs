@@ -3,38 +3,39 @@
 //! Keys and values forwarded by a peer are untrusted. If an entry with an unstorable key entered
 //! the log, every node would stop when applying it, and again after each restart.
 //!
-//! A message is refused if this module has no check for its kind of [`Payload`]. Commands are
-//! checked by the state machine: see [`Hosted::is_allowed`].
+//! The state machine checks its own commands and items: see [`StateMachine::is_allowed`].
 
-use crate::CLUSTER_MEMBERS_MAX;
-use crate::machine::Hosted;
-use paxos_consensus::replica::message::{Act, MessageOf, Operation, Payload, Properties};
-use paxos_consensus::replica::registration::Registration;
-use paxos_consensus::replica::settings::Settings;
-use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
+use crate::machine::StateMachine;
+use crate::replica::message::{Act, MessageOf, Operation, Payload, Properties};
+use crate::replica::registration::Registration;
+use crate::replica::settings::Settings;
+use crate::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
+
+/// The maximum number of members in a cluster.
+pub const CLUSTER_MEMBERS_MAX: usize = 64;
 
 /// Whether `message` is acceptable from another node. It must be of a kind that nodes send to each
 /// other, and each key and value in it must be within the limits that apply to clients.
-pub(crate) fn is_allowed_from_peer<M: Hosted>(message: &MessageOf<M>) -> bool {
+pub fn is_allowed_from_peer<S: StateMachine>(message: &MessageOf<S>) -> bool {
     let Properties { between_nodes, payload, .. } = message.properties();
     between_nodes
         && match payload {
             Payload::Numbers => true,
-            Payload::Operations(operations) => operations.iter().all(is_operation_allowed::<M>),
+            Payload::Operations(operations) => operations.iter().all(is_operation_allowed::<S>),
             Payload::Entries(entries) => {
-                entries.iter().flat_map(|entry| entry.operations()).all(is_operation_allowed::<M>)
+                entries.iter().flat_map(|entry| entry.operations()).all(is_operation_allowed::<S>)
             }
             Payload::Votes(votes) => {
-                votes.iter().flat_map(|vote| vote.entry.operations()).all(is_operation_allowed::<M>)
+                votes.iter().flat_map(|vote| vote.entry.operations()).all(is_operation_allowed::<S>)
             }
-            Payload::Key(key) => key.is_none_or(is_snapshot_key_allowed::<M>),
+            Payload::Key(key) => key.is_none_or(is_snapshot_key_allowed::<S>),
             Payload::Chunk(after, pieces) => {
-                after.is_none_or(is_snapshot_key_allowed::<M>)
+                after.is_none_or(is_snapshot_key_allowed::<S>)
                     && pieces.iter().all(|(key, item)| {
-                        is_snapshot_key_allowed::<M>(key) && is_snapshot_item_allowed::<M>(key, item)
+                        is_snapshot_key_allowed::<S>(key) && is_snapshot_item_allowed::<S>(key, item)
                     })
             }
-            _ => false,
+            Payload::Request(_) | Payload::Outcome => false,
         }
 }
 
@@ -52,16 +53,16 @@ fn is_membership_within_limits(settings: &Settings) -> bool {
         && settings.registered.iter().all(is_short)
 }
 
-fn is_operation_allowed<M: Hosted>(operation: &Operation<M::Command>) -> bool {
+fn is_operation_allowed<S: StateMachine>(operation: &Operation<S::Command>) -> bool {
     match operation {
         Operation::Open { .. } => true,
-        Operation::InSession { act, .. } => is_action_allowed::<M>(act),
+        Operation::InSession { act, .. } => is_action_allowed::<S>(act),
     }
 }
 
 /// Whether peers accept an operation with `act`. A node must not submit any other: the leader would
 /// vote for an entry that it can never replicate, and no later entry could be applied.
-pub(crate) fn is_action_allowed<M: Hosted>(act: &Act<M::Command>) -> bool {
+pub(super) fn is_action_allowed<S: StateMachine>(act: &Act<S::Command>) -> bool {
     match act {
         Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) => true,
         // The replica validates the contents of these operations when it applies them. Only their
@@ -70,20 +71,20 @@ pub(crate) fn is_action_allowed<M: Hosted>(act: &Act<M::Command>) -> bool {
         Act::ChangeSettings(changes) => changes.len() <= SETTINGS_PER_OPERATION_MAX,
         Act::ChangeMembers { members, .. } => members.len() <= MEMBERS_IN_MESSAGE_MAX,
         Act::Register { registration, .. } => registration.is_short(),
-        Act::Apply(command) => M::is_allowed(command),
+        Act::Apply(command) => S::is_allowed(command),
     }
 }
 
-fn is_snapshot_key_allowed<M: Hosted>(place: &SnapshotKeyOf<M>) -> bool {
+fn is_snapshot_key_allowed<S: StateMachine>(place: &SnapshotKeyOf<S>) -> bool {
     match place {
-        SnapshotKey::Item(place) => M::is_allowed_at(place, None),
+        SnapshotKey::Item(place) => S::is_allowed_at(place, None),
         SnapshotKey::Session(_) | SnapshotKey::Done(_) | SnapshotKey::Settings => true,
     }
 }
 
-fn is_snapshot_item_allowed<M: Hosted>(place: &SnapshotKeyOf<M>, item: &SnapshotItemOf<M>) -> bool {
+fn is_snapshot_item_allowed<S: StateMachine>(place: &SnapshotKeyOf<S>, item: &SnapshotItemOf<S>) -> bool {
     match item {
-        SnapshotItem::Item(item) => matches!(place, SnapshotKey::Item(place) if M::is_allowed_at(place, Some(item))),
+        SnapshotItem::Item(item) => matches!(place, SnapshotKey::Item(place) if S::is_allowed_at(place, Some(item))),
         SnapshotItem::Settings(settings) => is_membership_within_limits(settings),
         // These items need no check. A cached reply is stored on disk under the ID of its
         // operation, so the keys inside the reply never become disk keys.
