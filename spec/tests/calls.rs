@@ -27,7 +27,6 @@ const CALLED_THROUGH: &[(&str, &str)] = &[
     ("identify", "`Users::authorize`"),
     ("include", "a conditional write"),
     ("is_granted_by", "`Users::authorize`"),
-    ("is_short", "`Act::Register`"),
     ("is_single_member_cluster", "`db_has_all_acked_writes`"),
     ("journal_records_and_bytes", "`Storage::commit`"),
     ("members_from", "the raise of a feature level"),

@@ -420,6 +420,7 @@ pub fn open_store(
         local_node.number(),
         joins,
         allow_network_disk,
+        &NodeSetup::with_placeholders(local_node.number()),
     )
 }
 

@@ -15,6 +15,7 @@
 //! | [`node`] | submits writes to the node loop, performs read barriers, gets applied states |
 //! | [`auth`] | authorizes callers, and writes the audit trail |
 //! | [`migration`] | reads what clusters stored below the feature level that serves |
+//! | [`upkeep`] | background tasks: lease expiry, compaction and quotas |
 //! | [`store`] | keys, ranges, transactions, leases and sessions |
 //! | [`watch`] | watches, and reads that wait for a change |
 //! | [`backup`] | backups and restores |
@@ -44,6 +45,7 @@ mod request;
 mod store;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 mod watch;
 
 pub use admin::root_password::hash_password_in_file as hash_of_password_file;

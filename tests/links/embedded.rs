@@ -6,8 +6,8 @@
 
 #![allow(clippy::disallowed_methods, reason = "this code runs on real sockets only")]
 
+use paxos::embed::Hosted;
 use paxos::embed::{Config, Node, Session};
-use paxos::machine::Hosted;
 use paxos_consensus::machine::StateMachine;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;

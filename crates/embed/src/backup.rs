@@ -4,11 +4,11 @@
 //! with `postcard`. It holds the state machine's name, its version and the feature level, then
 //! `Some((place, item))` for each item, and finally `None`.
 
+use crate::Hosted;
 use crate::shared::SharedMachine;
 use crate::{Error, Handle};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::executor::Executor;
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::util::private_files::NewFile;
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, Read, Write};

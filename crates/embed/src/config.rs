@@ -1,8 +1,9 @@
 //! The configuration of an embedded cluster, and the derivation of one node's options from it.
 
+use crate::Hosted;
 use crate::Ticket;
+use crate::shared::SharedMachine;
 use paxos_consensus::identity::lineage::{have_common_ancestor_cluster, recovered_cluster_name};
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::{CLUSTER_NAME_BYTES_MAX, NodeConfig, Options, TlsMode, TlsOptions};
 use std::path::{Path, PathBuf};
 
@@ -64,7 +65,7 @@ impl Config {
     /// Returns the cluster's name combined with the state machine's name, such as
     /// `visits/counters`. A cluster that was restored or recovered has a suffix after this name.
     pub(crate) fn full_cluster_name<M: Hosted>(&self) -> String {
-        self.options.cluster_of::<M>()
+        self.options.cluster_of::<SharedMachine<M>>()
     }
 
     /// Returns the options of a node that joins a running cluster. `ticket` is what the cluster

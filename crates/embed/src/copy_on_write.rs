@@ -4,10 +4,11 @@
 //! once after each snapshot. But a node that receives a snapshot saves a clone after each chunk. So
 //! the items of a snapshot are collected beside the machine, and put into it when it is first used.
 
+use crate::Hosted;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use parking_lot::Mutex;
-use paxos_runtime::machine::{Hosted, changed_items};
+use paxos_runtime::machine::changed_items;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
@@ -99,8 +100,7 @@ impl<M: Hosted> CopyOnWrite<M> {
 
     pub(crate) fn put(&mut self, place: Place<M>, item: Item<M>) {
         let is_unshared = matches!(self, CopyOnWrite::Whole(machine) if Arc::strong_count(machine) == 1);
-        // An item without a key is saved as the machine's floor, so the machine must have it.
-        if is_unshared || M::IS_BUILT_IN || M::key(&place).is_none() {
+        if is_unshared {
             return self.get_mut().put(place, item);
         }
         let mut parts = self.parts();

@@ -1,6 +1,7 @@
 //! The [`Handle`] through which an application writes to, reads from and subscribes to an embedded
 //! node. `members.rs` and `backup.rs` have the handle's other methods.
 
+use crate::Hosted;
 use crate::json::FloatFindings;
 use crate::session::reply_from_write_outcome;
 use crate::shared::{Answer, ProcessLocal, Query, SharedMachine, SizedCommand};
@@ -11,7 +12,6 @@ use paxos_consensus::replica::message::{Act, Outcome, OutcomeOf, Request};
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::Members;
 use paxos_runtime::host::Home;
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::machine::readable::check_command_is_allowed_and_decodable;
 use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{NodeHandle, Status};
@@ -156,18 +156,20 @@ impl<M: Hosted> Handle<M> {
     /// not decode it, if it adds values while the log is full, or if the cluster does not reach the
     /// feature level that it needs in time.
     pub(crate) async fn prepare_command(&self, command: M::Command) -> Result<Act<SizedCommand<M::Command>>, Error> {
-        check_command_is_allowed_and_decodable::<M>(&command)
-            .map_err(|why| FloatFindings::explain("the command", &command, why))
+        let sized = SizedCommand::from(command);
+        let command = &sized.command;
+        check_command_is_allowed_and_decodable::<SharedMachine<M>>(&sized)
+            .map_err(|why| FloatFindings::explain("the command", command, why))
             .map_err(Error::NotDone)?;
         let snapshot_failure = self.node.health_samples().snapshot_failure.borrow().clone();
-        if let Some(failure) = snapshot_failure.filter(|failure| failure.is_log_full && M::brings_values(&command)) {
+        if let Some(failure) = snapshot_failure.filter(|failure| failure.is_log_full && M::brings_values(command)) {
             let remedy = "If this command repairs the state, make `Hosted::brings_values` return false for it";
             return Err(Error::NotDone(format!(
                 "the log is full, and cannot be truncated because taking a snapshot fails: {}. {remedy}",
                 failure.why
             )));
         }
-        let level = M::command_level(&command);
+        let level = M::command_level(command);
         if level > 0 && level > self.feature_level() {
             let wait_max = self.timeout.for_request(self.node.timeouts(), 0);
             let mut status = self.node.status();
@@ -179,7 +181,7 @@ impl<M: Hosted> Handle<M> {
                 )));
             }
         }
-        Ok(Act::Apply(command.into()))
+        Ok(Act::Apply(sized))
     }
 
     /// Waits until this node has applied every write that was answered before the call.

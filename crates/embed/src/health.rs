@@ -1,13 +1,12 @@
 //! Publishes a node's health to its handles, and stops a node that can never serve again.
 
 use crate::Handle;
+use crate::Hosted;
+use crate::advice::{DAMAGE_ADVICE, LOST_DISK_ADVICE};
 use crate::shared::SharedMachine;
 use paxos_consensus::replica::message::Act;
-use paxos_runtime::advice::EMBEDDED_LOST_DISK_ADVICE;
 use paxos_runtime::cluster::maintenance::submit_in_shared_session;
-use paxos_runtime::cluster::repair::EMBEDDED_DAMAGE_ADVICE;
 use paxos_runtime::errors::Failure;
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{gauges, shared_limits};
 use paxos_runtime::running::Running;
 use paxos_runtime::telemetry::{group, metrics};
@@ -113,7 +112,7 @@ pub(crate) fn describe_failure(mut failure: Failure) -> String {
     let cause = failure.message_mut().clone();
     match failure {
         Failure::Damaged(_) | Failure::DamagedDiskIds(_) | Failure::NeedsReplacement(_) => {
-            format!("{cause}. {EMBEDDED_LOST_DISK_ADVICE}")
+            format!("{cause}. {LOST_DISK_ADVICE}")
         }
         Failure::OutOfMemory(_) | Failure::Other(_) => cause,
     }
@@ -231,7 +230,7 @@ impl<M: Hosted> HealthMonitor<M> {
         }
         let state = match ended {
             Ok(()) => state,
-            Err(Failure::Damaged(cause)) => NodeState::Failed(format!("{cause}. {EMBEDDED_DAMAGE_ADVICE}")),
+            Err(Failure::Damaged(cause)) => NodeState::Failed(format!("{cause}. {DAMAGE_ADVICE}")),
             Err(failure) => NodeState::Failed(describe_failure(failure)),
         };
         if let NodeState::Failed(why) = &state {

@@ -59,11 +59,13 @@
 
 #![forbid(unsafe_code)]
 
+mod advice;
 mod backup;
 mod config;
 mod copy_on_write;
 mod handle;
 mod health;
+mod hosted;
 mod json;
 mod members;
 mod new_cluster;
@@ -80,13 +82,14 @@ pub use backup::Backup;
 pub use config::Config;
 pub use handle::{Handle, States};
 pub use health::{Health, NodeState, Warning};
+pub use hosted::{Hosted, broken_law};
 pub use json::Json;
 pub use members::Member;
 pub use node::{Node, StartError};
 #[doc(inline)]
 pub use paxos_consensus::machine::{StateMachine, Value};
 #[doc(inline)]
-pub use paxos_runtime::machine::{COMMAND_MAX, Hosted, ITEM_MAX, broken_law};
+pub use paxos_runtime::machine::{COMMAND_MAX, ITEM_MAX};
 #[doc(inline)]
 pub use paxos_runtime::node::Status;
 #[doc(inline)]

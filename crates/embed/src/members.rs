@@ -1,13 +1,13 @@
 //! Adds, replaces and removes members, and moves the leader. [`Desired`] plans the steps of each
 //! change, as it does for the standalone server.
 
+use crate::Hosted;
 use crate::{Error, Handle, Ticket};
 use paxos_consensus::replica::message::Request;
 use paxos_consensus::replica::registration::Promotion;
 use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step, cast_operation_command_type, voters_after_operation};
 use paxos_runtime::cluster::leadership::{Transfer, TransferError};
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Common;
 use paxos_runtime::options::{check_advertised_address, split_host_port};
 use paxos_runtime::transport::has_quorum;

@@ -7,6 +7,7 @@
 //! read-only, its directory cannot be retired, and a warning is logged. If the new directory cannot
 //! be completed, for example on a full disk, it is removed again.
 
+use crate::Hosted;
 use crate::node::{
     bind_node_sockets, refuse_retired_directory, start_error_from_inspection_error, start_error_from_open_error,
 };
@@ -21,7 +22,6 @@ use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::cluster::recovery::{OldStore, RETIREMENT_MARKER_FILE};
 use paxos_runtime::cluster::retirement::write_retirement_marker;
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::location::{
     check_can_create_store, check_no_broken_link, check_writable_directory, is_read_only,
@@ -132,13 +132,6 @@ impl<M: Hosted> Node<M> {
         address: &str,
         directory: &Path,
     ) -> Result<Node<M>, StartError> {
-        if M::IS_BUILT_IN {
-            return Err(StartError::Config(
-                "the built-in key-value store cannot be restored or recovered through this library: use the server, \
-                 which also raises the store's revision numbers"
-                    .into(),
-            ));
-        }
         let (name, number) = old
             .as_ref()
             .map_or((config.full_cluster_name::<M>(), 0), |old| (old.identity.cluster.clone(), old.identity.node));
@@ -223,7 +216,7 @@ impl<M: Hosted> Node<M> {
 
 /// Whether a recovery at `address` must mark the surviving node's directory, so that the old
 /// cluster cannot start again. It must not if that node had another address, as in a drill.
-fn must_retire<M: Hosted>(old: &OldStore<M>, address: &str) -> bool {
+fn must_retire<M: Hosted>(old: &OldStore<SharedMachine<M>>, address: &str) -> bool {
     let registration =
         old.voted.settings.as_ref().and_then(|settings| settings.registration(Id::from(old.identity.node as usize)));
     let old_addresses = last_configured_peer_address(&old.data, old.identity.node)

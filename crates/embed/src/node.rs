@@ -1,17 +1,17 @@
 //! Starts and stops a node.
 
+use crate::Hosted;
+use crate::advice::LibraryCalls;
 use crate::health::{HealthMonitor, describe_failure};
 use crate::repair::StartingNode;
 use crate::shared::SharedMachine;
 use crate::{Config, Error, Handle, Session, Ticket, repair};
 use paxos_runtime::addresses::NodeSockets;
-use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::recovery::RETIREMENT_MARKER_FILE;
 use paxos_runtime::cluster::repair::{has_identity_file, initial_member_by_identity_file};
 use paxos_runtime::cluster::retirement::Successor;
 use paxos_runtime::errors::Failure;
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Status;
 use paxos_runtime::node::task_thread::TaskThread;
 use paxos_runtime::options::{Options, TlsMode};
@@ -89,12 +89,6 @@ impl NodeStart<'_> {
         self.ticket.map_or(self.index as u64, Ticket::number)
     }
 
-    pub(crate) fn setup(&self) -> NodeSetup {
-        let mut setup = NodeSetup::with_placeholders(self.number());
-        setup.is_embedded = true;
-        setup
-    }
-
     /// Runs `work` so that its tasks belong to `thread`, and its log lines and metrics to this
     /// node.
     pub(crate) fn enter<M: Hosted, T>(&self, thread: &TaskThread, work: impl FnOnce() -> T) -> T {
@@ -106,10 +100,10 @@ impl NodeStart<'_> {
     /// Starts the node's threads and tasks on `store`.
     pub(crate) fn run<M: Hosted>(
         &self,
-        store: Box<dyn Store<M>>,
+        store: Box<dyn Store<SharedMachine<M>>>,
         peer_disk_ids: PeerDiskIds,
         sockets: NodeSockets,
-    ) -> Result<Running<M>, Failure> {
+    ) -> Result<Running<SharedMachine<M>>, Failure> {
         let initial_members = self.config.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() });
         let identity = match self.ticket {
             Some(ticket) => NodeIdentity { number: ticket.number, file: Vec::new(), cluster_id: ticket.cluster_id },
@@ -117,7 +111,7 @@ impl NodeStart<'_> {
         };
         let mut options = self.options.clone();
         options.nodes[self.index].store.clear();
-        peer_disk_ids.refused.setup.get_or_init(|| self.setup());
+        peer_disk_ids.refused.own_advice.get_or_init(|| &LibraryCalls);
         let sockets = PeerSockets { listeners: sockets.peers, datagrams: sockets.datagrams };
         Running::launch(&options, self.index, identity, store, peer_disk_ids, sockets, None)
     }
@@ -250,9 +244,15 @@ impl<M: Hosted> Node<M> {
         let NodeStart { ref options, index, ticket, .. } = *start;
         let directory = &options.nodes[index].data;
         let (running, span) = start.enter::<M, _>(&thread, || {
-            let (store, peer_disk_ids) =
-                open_data_directory::<SharedMachine<M>>(options, index, start.number(), ticket.is_some(), false)
-                    .map_err(|failure| SpawnError::new(failure, StartError::Storage))?;
+            let (store, peer_disk_ids) = open_data_directory::<SharedMachine<M>>(
+                options,
+                index,
+                start.number(),
+                ticket.is_some(),
+                false,
+                &LibraryCalls,
+            )
+            .map_err(|failure| SpawnError::new(failure, StartError::Storage))?;
             let saved = ticket.map_or(Ok(()), |ticket| ticket.save(directory));
             saved.map_err(|why| SpawnError::Other(StartError::Storage(why)))?;
             let running = start.run(Box::new(store), peer_disk_ids, sockets);
@@ -360,7 +360,7 @@ pub(crate) fn start_error_from_inspection_error(error: OpenError) -> StartError 
 /// write to it, so this function inspects it read-only beforehand. It ignores all other errors,
 /// because they may come from a crash, and opening the directory repairs those.
 fn refuse_undecodable_data<M: Hosted>(directory: &Path) -> Result<(), StartError> {
-    let lock = lock_for_reading(directory).filter(|_| !M::IS_BUILT_IN);
+    let lock = lock_for_reading(directory);
     match lock.map(|lock| peek_with_optional_lock::<SharedMachine<M>>(directory, Some(&lock))) {
         Some(Err(error @ OpenError::Foreign { .. })) => Err(start_error_from_inspection_error(error)),
         _ => Ok(()),

@@ -1,12 +1,12 @@
 //! Lets the peers repair a node whose files are damaged or reverted, before that node starts.
 
+use crate::Hosted;
+use crate::advice::{LOST_DISK_ADVICE, LibraryCalls};
 use crate::node::{NodeStart, StartError, bind_node_sockets};
 use crate::shared::SharedMachine;
-use paxos_runtime::advice::EMBEDDED_LOST_DISK_ADVICE;
 use paxos_runtime::cluster::repair::{Repair, StartedRepair, save_successor};
 use paxos_runtime::cluster::reverted_disk;
 use paxos_runtime::errors::Failure;
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::running::Running;
 use std::path::Path;
 use std::time::Duration;
@@ -74,7 +74,7 @@ pub(crate) async fn ask_peers<M: Hosted>(start: &NodeStart<'_>, mut damage: Fail
     let bound = bind_node_sockets(start.config, &start.options, start.index).await?;
     let (mut repair, running) = start.enter::<M, _>(&bound.thread, || {
         let StartedRepair { repair, store, peer_disk_ids } =
-            Repair::begin(&start.options, start.index, start.number(), true, damage, &start.setup())
+            Repair::begin(&start.options, start.index, start.number(), true, damage, &LibraryCalls)
                 .map_err(StartError::Storage)?;
         let running = start.run(Box::new(store), peer_disk_ids, bound.sockets);
         Ok::<_, StartError>((repair, running.map_err(|failure| StartError::Launch(failure.to_string()))?))
@@ -86,7 +86,7 @@ pub(crate) async fn ask_peers<M: Hosted>(start: &NodeStart<'_>, mut damage: Fail
     let record = grant.map_err(|_| {
         StartError::Storage(format!(
             "{cause}. The peers have not agreed to repair this node within {wait_max:.0?}, and no file was changed. \
-             Start the node again when a majority of the voters runs without it. {EMBEDDED_LOST_DISK_ADVICE}"
+             Start the node again when a majority of the voters runs without it. {LOST_DISK_ADVICE}"
         ))
     })?;
     repair.save_new_identity(record).map_err(StartError::Storage)

@@ -1,12 +1,12 @@
 //! Sessions and retries: a write is applied at most once, however often it is sent.
 
 use crate::Handle;
+use crate::Hosted;
 use crate::shared::SharedMachine;
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, SessionId, Uncertainty};
 use paxos_runtime::cluster::maintenance::submit_in_shared_session;
 use paxos_runtime::host;
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::ClientAnswer;
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::fmt;

@@ -4,21 +4,22 @@
 //! contents, and survives a query that panics. It does not change the encoding on disk or on the
 //! wire.
 
+use crate::Hosted;
 use crate::copy_on_write::CopyOnWrite;
 use crate::json::FloatFindings;
 use paxos_consensus::encoding::{EncodingFormat, ITEM_MAX, encoded_bytes};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::message::Done;
+use paxos_runtime::machine::RuntimeMachine;
 use paxos_runtime::machine::readable::{check_item_is_decodable, check_reply_is_decodable};
-use paxos_runtime::machine::{Hosted, RequestConstraints};
 use paxos_runtime::node::kept_log::BYTES_COUNTED_AS_ONE_SLOT;
 use serde::{Deserialize, Serialize};
-use stateright::actor::Id;
 use std::any::Any;
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
@@ -29,8 +30,14 @@ use std::sync::{Arc, OnceLock};
 const SNAPSHOT_ITEM_COST_BYTES_MIN: u64 = 512;
 
 /// A user's state machine, shared by copy-on-write.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct SharedMachine<M: Hosted>(pub(crate) CopyOnWrite<M>);
+
+impl<M: Hosted> fmt::Debug for SharedMachine<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 /// Wraps a value that never leaves this process, and is ignored by comparisons and hashes.
 #[derive(Clone, Debug, Default)]
@@ -61,12 +68,18 @@ impl<T> Hash for ProcessLocal<T> {
 }
 
 /// A command together with its sizes, which are cached because the replica asks for them often.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct SizedCommand<C> {
-    command: C,
+    pub(crate) command: C,
     #[serde(skip)]
     sizes: ProcessLocal<OnceLock<CommandSizes>>,
+}
+
+impl<C: fmt::Debug> fmt::Debug for SizedCommand<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.command.fmt(f)
+    }
 }
 
 /// The sizes of a command, in bytes.
@@ -106,7 +119,7 @@ impl<M: Hosted> SharedMachine<M> {
     /// Returns `estimate`, or the encoded size of `value` if that is larger. With an estimate that
     /// is too low, a batch could exceed the maximum frame size.
     fn max_of_estimate_and_encoded_size(estimate: usize, value: &impl Serialize) -> usize {
-        if M::IS_BUILT_IN { estimate } else { estimate.max(encoded_bytes(value)) }
+        estimate.max(encoded_bytes(value))
     }
 
     fn cached_command_sizes(SizedCommand { command, sizes }: &SizedCommand<M::Command>) -> CommandSizes {
@@ -118,26 +131,13 @@ impl<M: Hosted> SharedMachine<M> {
 
     fn check_item(place: &M::Place, item: &M::Item) -> Result<(), String> {
         let what = || format!("the item at {:.100}", format!("{place:?}"));
-        check_item_is_decodable::<M>(place, item)
+        check_item_is_decodable::<Self>(place, item)
             .map_err(|why| FloatFindings::explain(&what(), &(place, item), why))
             .map_err(|why| {
                 let is_whole_state = size_of::<M::Place>() == 0 && encoded_bytes(item) > ITEM_MAX;
                 let remedy = ". This item is the whole state: shrink it, or implement `items` and `put`";
                 if is_whole_state { why + remedy } else { why }
             })
-    }
-
-    /// Returns `state` with the machine unwrapped from this adapter, for the [`Hosted`] methods
-    /// that only the built-in key-value store implements. Returns `None` for any other state
-    /// machine.
-    fn unwrap_state_if_built_in(state: &Executor<Self>) -> Option<Executor<M>> {
-        let machine = M::IS_BUILT_IN.then(|| M::clone(state.machine.0.get()))?;
-        Some(Executor {
-            applied: state.applied,
-            machine,
-            settings: state.settings.clone(),
-            sessions: Default::default(),
-        })
     }
 }
 
@@ -156,7 +156,7 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
     type Place = M::Place;
     type Item = M::Item;
 
-    const ENCODING_FORMAT: EncodingFormat = if M::IS_BUILT_IN { M::ENCODING_FORMAT } else { EncodingFormat::Nameless };
+    const ENCODING_FORMAT: EncodingFormat = EncodingFormat::Nameless;
 
     fn query(&self, query: &Self::Query) -> Self::Answer {
         let machine = self.0.get();
@@ -186,14 +186,10 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
         let spend = |budget: u64, (place, item)| {
             budget.checked_sub(SNAPSHOT_ITEM_COST_BYTES_MIN.max(encoded_bytes(&(place, item)) as u64))
         };
-        M::IS_BUILT_IN
-            || self.0.get().items(None).try_fold(slots.saturating_mul(BYTES_COUNTED_AS_ONE_SLOT), spend).is_some()
+        self.0.get().items(None).try_fold(slots.saturating_mul(BYTES_COUNTED_AS_ONE_SLOT), spend).is_some()
     }
 
     fn check_snapshot(state: &Executor<Self>, before: &Executor<Self>) -> Result<(), String> {
-        if M::IS_BUILT_IN {
-            return Ok(());
-        }
         for done in state
             .sessions
             .values()
@@ -201,7 +197,7 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
             .flat_map(|session| session.done.values())
         {
             if let Done::Applied(reply) = done {
-                check_reply_is_decodable::<M>(reply).map_err(|why| FloatFindings::explain("a reply", reply, why))?;
+                check_reply_is_decodable::<Self>(reply).map_err(|why| FloatFindings::explain("a reply", reply, why))?;
             }
         }
         let initial = BTreeSet::from_iter(M::default().items(None).map(|(place, _)| place));
@@ -248,42 +244,28 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
     }
 }
 
-impl<M: Hosted> Hosted for SharedMachine<M> {
+impl<M: Hosted> RuntimeMachine for SharedMachine<M> {
     const NAME: &'static str = M::NAME;
     const VERSION: u32 = M::VERSION;
     const NESTING_MAX: usize = M::NESTING_MAX;
-    const IS_BUILT_IN: bool = M::IS_BUILT_IN;
-    const IS_EMBEDDED: bool = true;
+    const HAS_COSTLY_SNAPSHOTS: bool = true;
+    const HAS_CLUSTERED_KEYS: bool = false;
 
     fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (M::Place, Option<M::Item>)> + 'a {
         self.0.changes(&before.0)
     }
 
-    /// Returns the state that background tasks get to see. This is normally an empty machine,
-    /// because sharing the real state would force the next write to copy it. The real state is
-    /// returned only for the built-in key-value store, or if there are tombstones to remove.
+    /// Returns an empty machine, because sharing the real state would force the next write to copy
+    /// it.
     fn clone_for_background_tasks(&self) -> Self {
-        if M::IS_BUILT_IN || self.tombstones() > 0 { self.clone() } else { SharedMachine::default() }
+        SharedMachine::default()
     }
 
     forward! {
         fn brings_values(sized: &Self::Command) -> bool = M::brings_values(&sized.command);
         fn is_urgent(sized: &Self::Command) -> bool = M::is_urgent(&sized.command);
         fn memory(sized: &Self::Command) -> usize = Self::cached_command_sizes(sized).in_memory;
-        fn space_overhead_bytes(sized: &Self::Command) -> usize = M::space_overhead_bytes(&sized.command);
-        fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::unwrap_state_if_built_in(state).as_ref().map(M::request_constraints).unwrap_or_default();
-        fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
-            Self::unwrap_state_if_built_in(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
-        fn deduplicate_snapshot_item(&self, item: &mut M::Item) = self.0.peek(|machine| machine.deduplicate_snapshot_item(item));
-        fn history_bytes(&self) -> u64 = self.0.peek(M::history_bytes);
-        fn state_bytes(&self) -> Option<u64> = self.0.peek(M::state_bytes);
-        fn data_etcd_bytes(&self) -> u64 = self.0.peek(M::data_etcd_bytes);
-        fn free_memory_bytes(state: &Executor<Self>) -> u64 = Self::unwrap_state_if_built_in(state).as_ref().map_or(u64::MAX, M::free_memory_bytes);
-        fn tombstones(&self) -> usize = self.0.peek(M::tombstones);
-        fn collect(keep: u64) -> Option<Self::Command> = M::collect(keep).map(SizedCommand::from);
-        fn floor(&self) -> u64 = self.0.peek(M::floor);
-        fn set_floor(&mut self, floor: u64) = self.0.get_mut().set_floor(floor);
-        fn key(place: &M::Place) -> Option<Cow<'_, [u8]>> = M::key(place);
+        fn key(place: &M::Place) -> Option<Cow<'_, [u8]>> = Some(M::key(place));
         fn write_item(place: &M::Place, item: &M::Item, to: Vec<u8>) -> Vec<u8> = M::write_item(place, item, to);
         fn read_item(key: &[u8], record: &[u8]) -> Result<(M::Place, M::Item), String> = M::read_item(key, record);
     }

@@ -16,11 +16,6 @@ use std::path::Path;
 /// Placeholder for the client URL of a working member. A node with an empty disk knows no such URL.
 pub const MEMBER_URL_PLACEHOLDER: &str = "URL-OF-A-SERVING-MEMBER";
 
-/// The advice for an embedded node whose data directory can no longer be used.
-pub const EMBEDDED_LOST_DISK_ADVICE: &str = "If the cluster serves your data without this node, call `Handle::replace` at \
-    a member, and `Node::join` with its ticket and a new directory. If most voters are lost, call `Node::recover` with \
-    the directory of a survivor, or `Node::restore` with a backup";
-
 /// Quotes `text`, if necessary, so that a shell reads it as one word.
 pub fn shell_quote(text: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "._:/-".contains(char);
@@ -55,10 +50,6 @@ pub struct NodeSetup {
     pub nodes_in_file: u64,
     /// The member's name and its peer URLs, if the node runs as `paxos-etcd`.
     etcd: Option<(String, String)>,
-    /// Whether the node runs inside an application, through `paxos-embed`. The advice then names
-    /// API calls instead of commands.
-    #[serde(skip)]
-    pub is_embedded: bool,
 }
 
 impl Default for NodeSetup {
@@ -76,7 +67,6 @@ impl Default for NodeSetup {
             file: None,
             nodes_in_file: 0,
             etcd: None,
-            is_embedded: false,
         }
     }
 }

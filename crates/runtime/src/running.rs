@@ -12,8 +12,9 @@ use crate::cluster::scrubbing::ScrubThread;
 use crate::cluster::{Members, promote, register, removal, repair, slow_disk};
 use crate::errors::Failure;
 use crate::host::{self, DatagramSocket};
+use crate::identity::advice::{Advice, Remedy};
 use crate::identity::peer_disk_ids::PeerDiskIds;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::health::differing_state;
 use crate::node::health_samples::HealthMeasurements;
 use crate::node::task_thread::TaskThread;
@@ -64,12 +65,13 @@ pub struct NodeIdentity {
 /// Opens the data directory of node `number`: its database, and the files that hold its peers' disk
 /// IDs. `joins` is true if the node joins an existing cluster. Such a node takes the list of
 /// members from the log instead of from `config`.
-pub fn open_data_directory<M: Hosted>(
+pub fn open_data_directory<M: RuntimeMachine>(
     config: &Options,
     index: usize,
     number: u64,
     joins: bool,
     allow_network_disk: bool,
+    advice: &dyn Advice,
 ) -> Result<(DiskStore<M>, PeerDiskIds), Failure> {
     let data = &config.nodes[index].data;
     let open = || {
@@ -107,13 +109,13 @@ pub fn open_data_directory<M: Hosted>(
                 "the configuration has {nodes} nodes, and this node has never met most of them: the members of a \
                 cluster cannot be changed by editing its configuration. Restore the original list of nodes, and add \
                 new members with `{}`",
-                if M::IS_EMBEDDED { "Handle::add" } else { "kv member add" }
+                advice.remedy(Remedy::AddMember)
             )
             .into());
         }
         Ok::<_, Failure>((store, peer_disk_ids))
     };
-    let context = if M::IS_EMBEDDED { format!("node {number}") } else { config.field(index, "data") };
+    let context = advice.data_directory(config, index, number);
     open().map_err(|failure| failure.context(context))
 }
 
@@ -126,7 +128,7 @@ pub struct PeerSockets {
 }
 
 /// A node that has been started. Holds the handles with which to use the node and to stop it.
-pub struct Running<M: Hosted> {
+pub struct Running<M: RuntimeMachine> {
     /// The handle to the node loop.
     pub node: NodeHandle<M>,
     /// The members with their addresses.
@@ -154,7 +156,7 @@ pub struct Running<M: Hosted> {
     peer_thread: TaskThread,
 }
 
-impl<M: Hosted> Running<M> {
+impl<M: RuntimeMachine> Running<M> {
     /// Starts a node from the state in `store`, with the options in `config.nodes[index]`.
     pub fn launch(
         config: &Options,
@@ -257,10 +259,11 @@ impl<M: Hosted> Running<M> {
             node::NodeIo { store, stored, peers, trace },
             admission,
             config,
+            peer_disk_ids.refused.advice(number).remedy(Remedy::ShowSettings),
         )?;
         peer_disk_ids.subscribe_to_replica_view(node.view.clone());
         peer_disk_ids.timeouts.set_source(node.health_samples());
-        let remedy = if M::IS_EMBEDDED { repair::EMBEDDED_DAMAGE_ADVICE } else { "`kv doctor` says what to do" };
+        let remedy = peer_disk_ids.refused.advice(number).remedy(Remedy::RepairFiles);
         let scrubbing =
             scrub.map(|scrub| ScrubThread::start(scrub, node.health_samples(), number, remedy)).transpose()?;
         let members = Members::new(&file, &node);

@@ -3,8 +3,8 @@
 use crate::Network;
 use crate::datagram::UdpSocket;
 use parking_lot::Mutex;
-use paxos_embed::Hosted;
 use paxos_runtime::host::{self, Connecting, Host, Process, SimulatedListener, SimulatedUdpSocket, Work};
+use paxos_runtime::machine::RuntimeMachine;
 use paxos_runtime::node::observer::Observer;
 use std::any::Any;
 use std::net::{IpAddr, SocketAddr};
@@ -97,7 +97,7 @@ impl Machine {
     }
 
     /// Lets `observer` watch the machine's nodes. Only the first call has an effect.
-    pub fn observe<M: Hosted>(&self, observer: Box<dyn Observer<M>>) {
+    pub fn observe<M: RuntimeMachine>(&self, observer: Box<dyn Observer<M>>) {
         self.observer.get_or_init(|| Box::new(observer));
     }
 

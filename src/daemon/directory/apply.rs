@@ -79,7 +79,9 @@ impl<'a> Takeover<'a> {
 
     /// Fails if the cluster of the `old` store still runs.
     pub async fn check(&self, old: &OldStore) -> Result<(), String> {
-        old.refuse_if_cluster_runs(&self.new, &self.listed, self.config).await.map_err(nothing_changed)
+        // The members' certificates have the name of the old cluster.
+        let config = Options { cluster: old.identity.cluster.clone(), ..self.config.clone() };
+        old.refuse_if_cluster_runs(&self.new, &self.listed, &config).await.map_err(nothing_changed)
     }
 }
 

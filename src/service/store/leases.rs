@@ -133,7 +133,7 @@ impl Store {
     /// for the returned delay before calling [`Store::renew_leases`]. Returns `None` if the renewal
     /// should not wait.
     pub(crate) fn add_renewal_to_batch(&self, id: LeaseId, deadline: Instant) -> Option<RenewalDelay<'_>> {
-        let paxos_runtime::cluster::leases::LeaseTtlAndRemaining { ttl, remaining } =
+        let crate::service::upkeep::leases::LeaseTtlAndRemaining { ttl, remaining } =
             self.lease_timers.ttl_and_remaining_time(id)?;
         // Do not delay the renewal if the lease is close to expiry. Do not delay it either if the
         // lease still has its full TTL: it was then renewed within the last timer tick, so its

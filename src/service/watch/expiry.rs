@@ -5,7 +5,7 @@
 //! it is halfway to one of the limits in `docs/reference/limits.md`, "History".
 
 use crate::service::node::{AppliedState, INTERNAL_OPERATION_TIMEOUT, Node};
-use paxos_runtime::cluster::history::history_bytes_max_on_disk;
+use crate::service::upkeep::history::history_bytes_max_on_disk;
 use paxos_runtime::host;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_store::{HistoryRetention, Mvcc, OLD_HISTORY_BYTES, RETAIN_BY_AGE, Revision};

@@ -1,7 +1,7 @@
 //! Captures the messages that a node sends, so that a test or a benchmark can deliver them itself.
 
 use parking_lot::Mutex;
-use paxos::machine::Hosted;
+use paxos::machine::RuntimeMachine;
 use paxos::{Machine, MessageOf};
 use paxos_consensus::replica::free_space::Report;
 use paxos_runtime::node::Links;
@@ -10,20 +10,20 @@ use stateright::actor::Id;
 use std::sync::Arc;
 
 /// Collects the messages that a node sends to others.
-pub struct Outbox<M: Hosted = Machine> {
+pub struct Outbox<M: RuntimeMachine = Machine> {
     messages: Mutex<Vec<(Id, MessageOf<M>)>>,
     report: Mutex<Report>,
     probes: Mutex<Vec<(Id, Vec<u8>)>>,
     links: Option<Arc<Links>>,
 }
 
-impl<M: Hosted> Default for Outbox<M> {
+impl<M: RuntimeMachine> Default for Outbox<M> {
     fn default() -> Self {
         Outbox::new(None)
     }
 }
 
-impl<M: Hosted> Outbox<M> {
+impl<M: RuntimeMachine> Outbox<M> {
     /// With `links`, the node uses flow control.
     pub fn new(links: Option<Arc<Links>>) -> Self {
         Outbox { messages: Mutex::default(), report: Mutex::new(Report::UNLIMITED), probes: Mutex::default(), links }
@@ -49,7 +49,7 @@ impl<M: Hosted> Outbox<M> {
     }
 }
 
-impl<M: Hosted> Peers<M> for Outbox<M> {
+impl<M: RuntimeMachine> Peers<M> for Outbox<M> {
     fn send(&self, dst: Id, message: MessageOf<M>) {
         self.messages.lock().push((dst, message));
     }

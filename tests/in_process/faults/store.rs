@@ -4,7 +4,7 @@
 use paxos::StoredOf;
 use paxos_consensus::kv::Kv;
 use paxos_harness::WAIT_TIMEOUT;
-use paxos_runtime::machine::Hosted;
+use paxos_runtime::machine::RuntimeMachine;
 use paxos_runtime::storage::identity::Identity;
 use paxos_runtime::storage::memory::MemoryStore;
 use paxos_runtime::storage::{OpenError, SaveError, Store, Usage};
@@ -34,7 +34,7 @@ pub(crate) enum Full {
 
 /// The test's instructions to the store, and what has happened to the store.
 #[derive(Debug, Default)]
-struct State<M: Hosted> {
+struct State<M: RuntimeMachine> {
     begun: u64,
     /// The latest commit that was not held back, or is no longer.
     last_released: u64,
@@ -54,9 +54,9 @@ struct State<M: Hosted> {
 
 /// The control of a store, which tests use.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Control<M: Hosted = Kv>(Arc<(Mutex<State<M>>, Condvar)>);
+pub(crate) struct Control<M: RuntimeMachine = Kv>(Arc<(Mutex<State<M>>, Condvar)>);
 
-impl<M: Hosted> Control<M> {
+impl<M: RuntimeMachine> Control<M> {
     fn change(&self, change: impl FnOnce(&mut State<M>)) {
         change(&mut self.0.0.lock().unwrap());
         self.0.1.notify_all();
@@ -164,12 +164,12 @@ impl<M: Hosted> Control<M> {
 /// A store that a test steers through its [`Control`]. Its data is kept in memory and outlives the
 /// node.
 #[derive(Clone, Debug)]
-pub(crate) struct ControlledStore<M: Hosted = Kv> {
+pub(crate) struct ControlledStore<M: RuntimeMachine = Kv> {
     pub(crate) inner: MemoryStore<M>,
     pub(crate) control: Control<M>,
 }
 
-impl<M: Hosted> ControlledStore<M> {
+impl<M: RuntimeMachine> ControlledStore<M> {
     pub(crate) fn new(node: u64) -> Self {
         ControlledStore { inner: MemoryStore::of_machine("faults", node), control: Control::default() }
     }
@@ -205,7 +205,7 @@ impl<M: Hosted> ControlledStore<M> {
     }
 }
 
-impl<M: Hosted> Store<M> for ControlledStore<M> {
+impl<M: RuntimeMachine> Store<M> for ControlledStore<M> {
     fn identity(&self) -> Identity {
         self.inner.identity()
     }

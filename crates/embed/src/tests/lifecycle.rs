@@ -38,7 +38,15 @@ async fn a_lost_disk_is_refused_and_then_replaced_at_its_address() {
     a.handle().remove(0).await.unwrap();
     assert_eq!(within_timeout(a.handle().ended()).await, NodeState::Removed);
     new.stop().await.unwrap();
-    assert_eq!(cluster.open(3).await.read(()).await, Ok(300));
+    let reopened = cluster.open(3).await;
+    assert_eq!(reopened.read(()).await, Ok(300));
+
+    // The advice for a node that has joined names no command either.
+    reopened.stop().await.unwrap();
+    fs::remove_file(cluster.path("3/identity.json")).unwrap();
+    fs::remove_file(cluster.path("3/journal")).unwrap();
+    let why = Node::<Shapes>::open(&cluster.config, cluster.path(3)).await.err().unwrap().to_string();
+    assert!(why.contains("`Handle::replace`") && !why.contains("`kv") && !why.contains("`node"), "{why}");
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Checks that every type in serde's data model survives the wire, the disk, a digest and a trace.
 
-use super::machine::{Command, Flat, Floats, Named, Newtype, Pair, Shape, Shapes, Tagged, UNREADABLE, Unit, in_json};
+use super::machine::{Command, Flat, Floats, Named, Newtype, Pair, Shape, Tagged, UNREADABLE, Unit, in_json};
 use super::snapshots::{Follower, Machine, entry};
 use crate::{COMMAND_MAX, Json};
 use paxos_consensus::encoding::Digest;
@@ -15,6 +15,10 @@ use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde::Serialize;
+
+fn check_command(command: &Command) -> Result<(), String> {
+    check_command_is_allowed_and_decodable::<Machine>(&command.clone().into())
+}
 
 fn any_shape() -> impl Strategy<Value = Shape> {
     let leaf = prop_oneof![
@@ -65,7 +69,7 @@ fn promise(command: &Command, votes: u64) -> MessageOf<Machine> {
 
 fn assert_round_trips(key: Shape, value: Shape, other: Shape) {
     let command = Command::Put(key.clone(), value.clone());
-    assert_eq!(check_command_is_allowed_and_decodable::<Shapes>(&command), Ok(()));
+    assert_eq!(check_command(&command), Ok(()));
     assert!(survives_wire_round_trip(&promise(&command, 1)));
 
     // The first write goes to the journal. The second triggers a snapshot, which includes its
@@ -143,7 +147,7 @@ fn a_command_that_peers_could_not_read_is_refused_with_the_remedy() {
         (Shape::Units(vec![(); 1000]), "empty values"),
         (Shape::Text("x".repeat(COMMAND_MAX)), "larger than 1048576 bytes"),
     ] {
-        let why = check_command_is_allowed_and_decodable::<Shapes>(&Command::Remove(value)).unwrap_err();
+        let why = check_command(&Command::Remove(value)).unwrap_err();
         assert!(why.contains(remedy), "{why}");
     }
 }
@@ -154,16 +158,9 @@ fn a_promise_carries_exactly_the_commands_that_are_admitted() {
         for _ in 0..40 {
             value = Shape::List(vec![value]);
             let command = Command::Remove(value.clone());
-            assert_eq!(
-                check_command_is_allowed_and_decodable::<Shapes>(&command).is_ok(),
-                survives_wire_round_trip(&promise(&command, 1))
-            );
+            assert_eq!(check_command(&command).is_ok(), survives_wire_round_trip(&promise(&command, 1)));
         }
-        assert!(
-            check_command_is_allowed_and_decodable::<Shapes>(&Command::Remove(value))
-                .unwrap_err()
-                .contains("NESTING_MAX")
-        );
+        assert!(check_command(&Command::Remove(value)).unwrap_err().contains("NESTING_MAX"));
     }
     // The decoder counts each byte of a `Vec<u8>` as one element. So this message exceeds the limit
     // on elements that applies to the key-value store, and must still be decoded.

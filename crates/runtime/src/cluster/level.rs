@@ -15,7 +15,7 @@
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::errors::Failure;
 use crate::identity::peer_disk_ids;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::{Common, Consistency, NodeHandle};
 use crate::storage::Store;
 use crate::transport::PeerVersions;
@@ -42,7 +42,10 @@ const RAISE_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Call this before the identity files are opened. Every release creates `peers.json` at its first
 /// start, so a store next to that file is never marked, even if it is empty. After a crash before
 /// the file exists, the next start counts as the first again.
-pub(crate) fn mark_store_if_first_start<M: Hosted>(store: &mut impl Store<M>, data: &Path) -> Result<bool, Failure> {
+pub(crate) fn mark_store_if_first_start<M: RuntimeMachine>(
+    store: &mut impl Store<M>,
+    data: &Path,
+) -> Result<bool, Failure> {
     let file = data.join(peer_disk_ids::FILE);
     if file.try_exists().map_err(|error| format!("{} cannot be read: {error}", file.display()))? {
         return Ok(false);
@@ -106,7 +109,7 @@ fn next_settings(log: &Common, versions: &PeerVersions, file: &Settings) -> Arc<
 
 /// Raises the cluster to the lowest level at which `M` serves, one level at a time. Every node runs
 /// this, since any of them may be down. Returns once this node has applied that level.
-pub(crate) async fn raise_to_lowest_level<M: Hosted>(
+pub(crate) async fn raise_to_lowest_level<M: RuntimeMachine>(
     node: NodeHandle<M>,
     versions: Arc<PeerVersions>,
     file: Arc<Settings>,
@@ -146,7 +149,7 @@ pub fn next(log: &Common, versions: &PeerVersions, file: &Settings, this_node: u
 /// While this node leads, raises the feature level by one whenever all members have supported the
 /// next level for the duration `time`. Runs until the highest level is reached or the task is
 /// aborted. `file` has the settings of this node's configuration file.
-pub(crate) async fn run_feature_level_upgrades<M: Hosted>(
+pub(crate) async fn run_feature_level_upgrades<M: RuntimeMachine>(
     node: NodeHandle<M>,
     versions: Arc<PeerVersions>,
     this_node: u64,

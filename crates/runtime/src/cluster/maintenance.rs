@@ -10,7 +10,7 @@
 //! it is made here, because the replica has none.
 
 use crate::host;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::{ClientAnswer, NodeHandle};
 pub use crate::options::Limits;
 use futures_util::FutureExt;
@@ -50,11 +50,11 @@ const SLOTS_UNTIL_SNAPSHOT_SAVED: Slot = 2;
 const FORCED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(20);
 /// The timeout of one maintenance command, in milliseconds. It is extended if links or disks are
 /// slow.
-pub(super) const MAINTENANCE_COMMAND_TIMEOUT_MS: u32 = 5000;
+pub const MAINTENANCE_COMMAND_TIMEOUT_MS: u32 = 5000;
 
 /// Timestamped samples of a number that grows as this node applies the log, such as a slot.
 #[derive(Debug, Default)]
-pub(super) struct CounterSamples(VecDeque<(Instant, Slot)>);
+pub struct CounterSamples(VecDeque<(Instant, Slot)>);
 
 impl CounterSamples {
     fn sample_interval(timeout: Duration) -> Duration {
@@ -62,7 +62,7 @@ impl CounterSamples {
     }
 
     /// Returns the interval between two rounds of maintenance.
-    pub(super) fn check_interval(limits: &Limits) -> Duration {
+    pub fn check_interval(limits: &Limits) -> Duration {
         limits
             .session_timeout
             .map_or(MAINTENANCE_INTERVAL, |time| CounterSamples::sample_interval(time).min(MAINTENANCE_INTERVAL))
@@ -70,12 +70,7 @@ impl CounterSamples {
 
     /// Adds `present` as the current sample of the counter. Returns the value that the counter had
     /// one session timeout ago, or `None` if there is no session timeout or no sample is that old.
-    pub(super) fn record_and_get_value_one_timeout_ago(
-        &mut self,
-        now: Instant,
-        present: u64,
-        limits: &Limits,
-    ) -> Option<u64> {
+    pub fn record_and_get_value_one_timeout_ago(&mut self, now: Instant, present: u64, limits: &Limits) -> Option<u64> {
         let time = limits.session_timeout?;
         self.record_sample_if_due(now, present, CounterSamples::sample_interval(time));
         self.latest_sample_older_than(now, time)
@@ -102,7 +97,7 @@ impl CounterSamples {
 
 /// Periodically expires unused sessions, removes excess tombstones and frees log space, whenever
 /// this node is the leader. Runs until the task is aborted.
-pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
+pub async fn run<M: RuntimeMachine>(node: NodeHandle<M>, limits: Limits) {
     let mut samples = CounterSamples::default();
     let mut last_fill = None;
     loop {
@@ -139,12 +134,12 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
 }
 
 /// Whether there is a client's session that was last used before slot `since`.
-fn has_idle_client_session<M: Hosted>(executor: &Executor<M>, since: Slot) -> bool {
+fn has_idle_client_session<M: RuntimeMachine>(executor: &Executor<M>, since: Slot) -> bool {
     executor.sessions.values().any(|session| session.owner.is_none() && session.used < since)
 }
 
 /// Ends the clients' sessions that were last used before slot `since`.
-async fn expire_idle_client_sessions<M: Hosted>(node: &NodeHandle<M>, since: Slot) {
+async fn expire_idle_client_sessions<M: RuntimeMachine>(node: &NodeHandle<M>, since: Slot) {
     if let Ok(executor) = node.applied().await
         && has_idle_client_session(&executor, since)
     {
@@ -158,7 +153,7 @@ async fn expire_idle_client_sessions<M: Hosted>(node: &NodeHandle<M>, since: Slo
 
 /// Submits commands that forget deleted keys until only `tombstones_max` are left. Stops earlier if
 /// the rest cannot be forgotten.
-async fn collect_tombstones<M: Hosted>(node: &NodeHandle<M>, tombstones_max: usize) {
+async fn collect_tombstones<M: RuntimeMachine>(node: &NodeHandle<M>, tombstones_max: usize) {
     while let Ok(executor) = node.applied().await {
         let mut machine = executor.machine;
         let there = machine.tombstones();
@@ -185,7 +180,7 @@ async fn collect_tombstones<M: Hosted>(node: &NodeHandle<M>, tombstones_max: usi
 /// the store long before the log reaches the next snapshot slot.
 ///
 /// Returns the first unapplied slot, or `None` if a command failed.
-async fn force_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
+async fn force_snapshot<M: RuntimeMachine>(node: &NodeHandle<M>, every: Slot) -> Option<Slot> {
     let settings = node.applied().await.ok()?.settings;
     let every = settings.map_or(every, |settings| settings.snapshot_every).max(1);
     let applied = || node.status().borrow().applied;
@@ -201,13 +196,19 @@ async fn force_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<
 
 /// Submits a command to this node. Returns `None` if the command failed or its outcome is unknown.
 /// It is not retried here: callers try again in their next round.
-pub async fn submit_in_shared_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
+pub async fn submit_in_shared_session<M: RuntimeMachine>(
+    node: &NodeHandle<M>,
+    act: Act<M::Command>,
+) -> Option<Done<M::Reply>> {
     submit_in_session(node, None, act).await
 }
 
 /// Like [`submit_in_shared_session`], but in a temporary session: see
 /// [`submit_in_temporary_session`].
-pub async fn submit_in_own_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
+pub async fn submit_in_own_session<M: RuntimeMachine>(
+    node: &NodeHandle<M>,
+    act: Act<M::Command>,
+) -> Option<Done<M::Reply>> {
     submit_in_temporary_session(node, act, |session, act| {
         async move { submit_in_session(node, session, act).await.ok_or(()) }.boxed()
     })
@@ -225,7 +226,7 @@ type SessionPosition = Option<(OperationId, u64)>;
 ///
 /// The leader delays some operations until its peers respond. Such an operation needs its own
 /// session: in the node's shared session, it would block the node's other requests.
-pub async fn submit_in_temporary_session<'a, M: Hosted, E>(
+pub async fn submit_in_temporary_session<'a, M: RuntimeMachine, E>(
     node: &NodeHandle<M>,
     act: Act<M::Command>,
     perform: impl Fn(SessionPosition, Act<M::Command>) -> BoxFuture<'a, Result<Done<M::Reply>, E>>,
@@ -240,7 +241,7 @@ pub async fn submit_in_temporary_session<'a, M: Hosted, E>(
     done
 }
 
-async fn submit_in_session<M: Hosted>(
+async fn submit_in_session<M: RuntimeMachine>(
     node: &NodeHandle<M>,
     session: SessionPosition,
     act: Act<M::Command>,
@@ -262,7 +263,7 @@ async fn submit_in_session<M: Hosted>(
 }
 
 /// Waits until this node has applied the level at which `M` serves. `None` if its loop has ended.
-pub(super) async fn wait_for_lowest_level<M: Hosted>(node: &NodeHandle<M>) -> Option<()> {
+pub async fn wait_for_lowest_level<M: RuntimeMachine>(node: &NodeHandle<M>) -> Option<()> {
     let is_raised = |it: &crate::node::Common| it.settings.as_ref().is_some_and(|it| it.level >= M::lowest_level());
     node.common().wait_for(is_raised).await.ok().map(drop)
 }

@@ -3,7 +3,7 @@
 //! At first, membership comes from the configuration file. It comes from the log once the cluster
 //! has raised its feature level, the replicated version number that enables newer features.
 
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::{Common, NodeHandle};
 use paxos_consensus::replica::settings::Settings;
 use stateright::actor::Id;
@@ -31,7 +31,7 @@ pub struct Members {
 impl Members {
     /// Creates a member list that stays up to date with the membership in the replicated log of
     /// `node`. `file` lists the members in the node's configuration file.
-    pub fn new<M: Hosted>(file: &[Member], node: &NodeHandle<M>) -> Members {
+    pub fn new<M: RuntimeMachine>(file: &[Member], node: &NodeHandle<M>) -> Members {
         Members { file: file.into(), common: node.common() }
     }
 

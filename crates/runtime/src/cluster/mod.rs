@@ -1,22 +1,17 @@
 //! Background tasks that a node runs for its cluster. They register the node, promote learners,
-//! raise the feature level, expire leases and sessions, and admit replacement disks.
+//! raise the feature level, expire sessions, and admit replacement disks.
 //!
 //! Each task acts through the log, as a client of its own node would. The rules of membership are
 //! in [`paxos_consensus::replica::members`].
 
 pub mod desired;
-pub mod history;
-pub mod labels;
 pub mod leadership;
-mod lease_quorum;
-pub mod leases;
 pub mod level;
 pub mod maintenance;
 mod members;
 #[cfg(feature = "server")]
 pub mod peer_client;
 pub mod promote;
-pub mod quotas;
 pub mod recovery;
 pub(crate) mod register;
 pub mod removal;
@@ -28,6 +23,5 @@ pub(crate) mod scrubbing;
 pub(crate) mod slow_disk;
 #[cfg(feature = "server")]
 mod stopped_node;
-mod tombstones;
 
 pub use members::{Member, Members};

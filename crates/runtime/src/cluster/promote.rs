@@ -6,7 +6,7 @@
 
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::identity::peer_disk_ids::PeerDiskIds;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::{Common, NodeHandle};
 use crate::transport::{AddressBook, has_quorum};
 use paxos_consensus::replica::configuration::Role;
@@ -46,7 +46,7 @@ fn members_after_promotion(settings: &Settings, learners: &[Id]) -> Vec<(Id, Rol
 }
 
 /// Promotes learners while this node leads. Runs until the task is aborted.
-pub(crate) async fn run_learner_promotion<M: Hosted>(
+pub(crate) async fn run_learner_promotion<M: RuntimeMachine>(
     node: NodeHandle<M>,
     book: Arc<AddressBook>,
     peer_disk_ids: Arc<PeerDiskIds>,

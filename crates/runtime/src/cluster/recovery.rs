@@ -5,7 +5,7 @@ mod survey;
 
 use crate::StoredOf;
 use crate::identity::predecessors::PredecessorFile;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::options::Options;
 use crate::storage::disk::peek_with_optional_lock;
 use crate::storage::identity::Identity;
@@ -39,7 +39,7 @@ pub fn retirement_marker_checksum(data: &Path) -> Option<u32> {
 
 /// The contents of the data directory of a surviving node, from which a recovery creates a new
 /// cluster. No node can start on the directory while this value exists.
-pub struct OldStore<M: Hosted> {
+pub struct OldStore<M: RuntimeMachine> {
     /// The node's disk ID, and those of its peers.
     pub identity: Identity,
     /// The replica's durable state.
@@ -57,7 +57,7 @@ pub struct OldStore<M: Hosted> {
     _lock: Option<Lock>,
 }
 
-impl<M: Hosted> OldStore<M> {
+impl<M: RuntimeMachine> OldStore<M> {
     /// Reads the directory `data` without writing to it, so that an earlier release can still open
     /// the store. `initial_members` is the size of the cluster at bootstrap, or 0 if the node
     /// joined later.

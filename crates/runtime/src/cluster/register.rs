@@ -3,7 +3,7 @@
 
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::identity::peer_disk_ids::PeerDiskIds;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::{Common, NodeHandle};
 use paxos_consensus::replica::message::Act;
 use paxos_consensus::replica::registration::Registration;
@@ -43,7 +43,7 @@ fn registration_update_if_outdated(
 /// Submits `own`, the addresses and disk ID of node `id`, to the log, and returns once the log has
 /// them. If the registration in the log is changed later, this node does not correct it until it
 /// restarts.
-pub(crate) async fn register_own_node<M: Hosted>(
+pub(crate) async fn register_own_node<M: RuntimeMachine>(
     node: NodeHandle<M>,
     id: Id,
     own: Registration,

@@ -2,12 +2,12 @@
 //! its peers. `paxos_consensus::identity::repair` decides when a repair is allowed. This module
 //! collects the facts for that decision, and moves the damaged files aside.
 
-use crate::advice::{EMBEDDED_LOST_DISK_ADVICE, NodeSetup};
 use crate::cluster::maintenance::submit_in_own_session;
-use crate::errors::{Failure, LOST_VOTES_EXPLANATION};
+use crate::errors::Failure;
+use crate::identity::advice::Advice;
 use crate::identity::identity_files::{self, IdentityContent, IdentityFiles, binary_version};
 use crate::identity::peer_disk_ids::{self, PeerDiskIds};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::NodeHandle;
 use crate::options::Options;
 use crate::storage::directory::{Lock, lock};
@@ -23,10 +23,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// What to do about a running embedded node whose files are damaged.
-pub const EMBEDDED_DAMAGE_ADVICE: &str = "Check the disk, and start the node again with `Node::open`. Its peers then \
-    repair it, or the error says what to do";
-
 /// A repair of this node's damaged store that is in progress. It holds the lock on the data
 /// directory.
 pub struct Repair {
@@ -37,7 +33,7 @@ pub struct Repair {
 }
 
 /// What a node with a damaged store needs to ask its peers for a repair.
-pub struct StartedRepair<M: Hosted> {
+pub struct StartedRepair<M: RuntimeMachine> {
     /// The state of the repair, which decides each step.
     pub repair: Repair,
     /// An empty store in memory, on which the node runs until the peers grant the repair.
@@ -54,28 +50,18 @@ impl Repair {
     /// If the node's store is damaged and may be repaired, returns what the node needs to ask its
     /// peers for the repair. Otherwise returns the message of `failure`, with the reason why no
     /// repair is possible.
-    pub fn begin<M: Hosted>(
+    pub fn begin<M: RuntimeMachine>(
         config: &Options,
         index: usize,
         number: u64,
         is_enabled: bool,
         mut failure: Failure,
-        setup: &NodeSetup,
+        advice: &dyn Advice,
     ) -> Result<StartedRepair<M>, String> {
         let data = &config.nodes[index].data;
         let cause = failure.message_mut().clone();
-        let steps = if setup.is_embedded {
-            EMBEDDED_LOST_DISK_ADVICE.into()
-        } else {
-            format!("{}. If no other node has the data, restore a backup", setup.lost_disk_advice())
-        };
-        let error = match failure {
-            _ if setup.is_embedded => cause.clone(),
-            Failure::Damaged(_) if setup.is_paxos_etcd() => {
-                format!("{cause}. The damaged store is left as it is. Replace the node: {LOST_VOTES_EXPLANATION}")
-            }
-            _ => failure.to_string(),
-        };
+        let steps = advice.lost_store();
+        let error = advice.store_failure(&failure, &cause);
         let advise_replacement = |note: &str| format!("{error}{note}. {steps}");
         let damage_in_disk_ids = match failure {
             Failure::Damaged(_) => None,
@@ -171,7 +157,7 @@ fn save_record_of_new_store(data: &Path, content: IdentityContent, record: Recor
 
 /// Finishes a repair if the identity record of the new store has been saved: moves the damaged
 /// files aside, and creates the new store. `joins` says whether the node joined a running cluster.
-pub(crate) fn finish_pending_repair<M: Hosted>(
+pub(crate) fn finish_pending_repair<M: RuntimeMachine>(
     config: &Options,
     index: usize,
     number: u64,
@@ -250,7 +236,7 @@ pub(super) fn explain_repair_obstacle(why: RepairObstacle) -> String {
 /// Serves the repair requests that peers with damaged stores send in their handshakes. For each
 /// request, proposes the operation that advances the repair, if there is one. Runs until the task
 /// is aborted.
-pub(crate) async fn serve_repair_requests<M: Hosted>(peer_disk_ids: Arc<PeerDiskIds>, node: NodeHandle<M>) {
+pub(crate) async fn serve_repair_requests<M: RuntimeMachine>(peer_disk_ids: Arc<PeerDiskIds>, node: NodeHandle<M>) {
     let mut requests = peer_disk_ids.repair_requests.subscribe();
     while requests.changed().await.is_ok() {
         let mut taken = Default::default();

@@ -8,7 +8,7 @@
 pub use super::stopped_node::StoppedNode;
 use crate::cluster::maintenance::{submit_in_own_session, submit_in_shared_session};
 use crate::identity::peer_disk_ids::PeerDiskIds;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::{Consistency, NodeHandle};
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
@@ -31,7 +31,10 @@ const MEMBER_CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Admits the new disk of each peer that the operator has declared replaced, as soon as that is
 /// safe. Runs until the task is aborted.
-pub(crate) async fn run_replacement_disk_admission<M: Hosted>(peer_disk_ids: Arc<PeerDiskIds>, node: NodeHandle<M>) {
+pub(crate) async fn run_replacement_disk_admission<M: RuntimeMachine>(
+    peer_disk_ids: Arc<PeerDiskIds>,
+    node: NodeHandle<M>,
+) {
     loop {
         peer_disk_ids.wake_replacement_task.notified().await;
         let waiting = peer_disk_ids.newcomers().borrow().clone();
@@ -58,7 +61,7 @@ pub(crate) async fn run_replacement_disk_admission<M: Hosted>(peer_disk_ids: Arc
 }
 
 /// Takes the steps that admit `peer` with its new disk ID `store`.
-async fn admit_replacement_disk<M: Hosted>(
+async fn admit_replacement_disk<M: RuntimeMachine>(
     peer: u64,
     store: StoreId,
     peer_disk_ids: &PeerDiskIds,
@@ -83,14 +86,14 @@ async fn admit_replacement_disk<M: Hosted>(
 /// Makes this node save its progress to disk, by writing two log entries that have no lasting
 /// effect. When the node saves its vote for the second entry, it also saves that the first is
 /// decided.
-async fn persist_progress_by_noop_writes<M: Hosted>(node: &NodeHandle<M>) {
+async fn persist_progress_by_noop_writes<M: RuntimeMachine>(node: &NodeHandle<M>) {
     if let Some(Done::Opened(session)) = submit_in_shared_session(node, Act::OpenSession).await {
         submit_in_shared_session(node, Act::ExpireSession(session)).await;
     }
 }
 
 /// Applies what the cluster has decided, by a linearizable read. Returns whether a quorum answered.
-async fn catch_up<M: Hosted>(node: &NodeHandle<M>) -> bool {
+async fn catch_up<M: RuntimeMachine>(node: &NodeHandle<M>) -> bool {
     let timeout_ms = node.timeouts().add_request_latency_ms(READ_BARRIER_TIMEOUT_MS);
     let Ok(barrier) = node.queue_read_barrier(Consistency::Linearizable, timeout_ms) else { return false };
     node.ring();

@@ -5,7 +5,7 @@
 //! that peer's sync time. This module only chooses when to hand over; the replica makes a handover
 //! safe at any time.
 
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::NodeHandle;
 use crate::node::health::health_samples::{ClusterEventKind, Contact, SLOW_SYNC_THRESHOLD, duration_as_ms};
 use paxos_consensus::replica::configuration::Configuration;
@@ -89,7 +89,7 @@ impl HandoverRateLimiter {
 }
 
 /// Checks the sync times of this node periodically. Runs until the task is aborted.
-pub(crate) async fn run_slow_disk_monitor<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
+pub(crate) async fn run_slow_disk_monitor<M: RuntimeMachine>(node: NodeHandle<M>, this_node: u64) {
     let health_samples = node.health_samples();
     let mut disk_state = DiskSpeed::default();
     let mut damper = HandoverRateLimiter::default();

@@ -4,7 +4,7 @@
 use crate::StoredOf;
 use crate::cluster::Member;
 use crate::cluster::peer_client::{PeerClient, PeerResponse, ask, error_message, get, reported_extra_timeout};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::options::{NodeConfig, Options};
 use crate::storage::identity::StoreId;
 use crate::tls;
@@ -41,7 +41,7 @@ fn check_node_is_up_to_date(address: &str, client: &PeerClient) -> Result<(), St
 }
 
 /// What a stopped node knows of its cluster, from a replay of its stored log.
-pub struct StoppedNode<'a, M: Hosted = Kv> {
+pub struct StoppedNode<'a, M: RuntimeMachine = Kv> {
     config: &'a Options,
     /// The members in the configuration file. Empty if the node joined a running cluster.
     file: &'a [NodeConfig],
@@ -58,7 +58,7 @@ struct FetchedStatus {
     status: Value,
 }
 
-impl<'a, M: Hosted> StoppedNode<'a, M> {
+impl<'a, M: RuntimeMachine> StoppedNode<'a, M> {
     /// Replays `stored`, the durable state of node `number`. If the node joined a running cluster
     /// (`has_joined`), the list of nodes in `config` is ignored.
     pub fn new(config: &'a Options, number: usize, has_joined: bool, stored: Option<&StoredOf<M>>) -> Self {

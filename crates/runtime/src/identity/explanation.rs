@@ -1,40 +1,41 @@
 //! The messages that tell the operator why a node is fenced (neither votes nor serves) or why a
 //! handshake was refused, and what to do about it.
 
-use crate::advice::EMBEDDED_LOST_DISK_ADVICE;
+use super::advice::Advice;
 use crate::advice::NodeSetup;
-use crate::wire::rejection::Rejection;
 use paxos_consensus::identity::{AwaitedMembers, Fence, History, Identity, Origin, Refusal, View};
-
-/// The advice for an embedded node that is no longer a member of the cluster.
-const JOIN_AGAIN_ADVICE: &str =
-    "To add the node again, call `Handle::add` at a member, and `Node::join` with a new directory";
 
 /// Explains for which members a node with an empty disk waits. `has_recorded_peers` says that it
 /// has heard all of them at some time.
-pub(crate) fn explain_bootstrap_wait(awaited: &AwaitedMembers, has_recorded_peers: bool, setup: &NodeSetup) -> String {
+pub(crate) fn explain_bootstrap_wait(
+    awaited: &AwaitedMembers,
+    has_recorded_peers: bool,
+    advice: &dyn Advice,
+) -> String {
     let nodes = if awaited.absent.is_empty() { &awaited.unconfirmed } else { &awaited.absent };
     let nodes = Vec::from_iter(nodes.iter().map(|node| format!("node {}", usize::from(*node)))).join(", ");
     let remedy = if !has_recorded_peers {
         "A new cluster forms once all its initial members run and reach each other. If the cluster has run before, \
          this node's disk is lost or not mounted: mount it, or start the members that still have their disks"
             .into()
-    } else if setup.is_embedded || setup.is_paxos_etcd() {
+    } else if let Some(steps) = advice.force_bootstrap() {
+        format!("Start all members. Only if one of them has lost its disk during the first start, {steps}")
+    } else {
         "Start all members. If one of them has lost its disk during the first start, and the cluster has never \
          served, stop all members, move their data directories aside, and start them again"
             .into()
-    } else {
-        format!(
-            "Start all members. Only if one of them has lost its disk during the first start, {}",
-            setup.init_instructions()
-        )
     };
     format!("this node has an empty data directory, and waits for {nodes}. {remedy}")
 }
 
 /// If this node is excluded from voting and from serving clients, returns a message with the reason
 /// and the remedy.
-pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, setup: &NodeSetup) -> Option<String> {
+pub(crate) fn explain_why_node_is_excluded(
+    identity: &Identity,
+    view: &View,
+    setup: &NodeSetup,
+    advice: &dyn Advice,
+) -> Option<String> {
     let record = identity.record();
     if let Some(founder) = record.member_restored_alone.map(usize::from) {
         return Some(format!(
@@ -64,9 +65,12 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
             )
         });
     };
-    if setup.is_embedded {
-        return Some(explain_embedded_fence(fence, identity.is_paused(view)));
-    }
+    Some(advice.fence(fence, identity, view))
+}
+
+/// Explains why this node is fenced, with the commands that lift the fence.
+pub(crate) fn explain_fence_with_commands(fence: Fence, identity: &Identity, view: &View, setup: &NodeSetup) -> String {
+    let record = identity.record();
     let how_to_replace = || setup.lost_disk_advice();
     let how_to_keep_data = || {
         format!(
@@ -128,7 +132,7 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
             setup.unfence_instructions()
         )
     });
-    Some(format!("{}. {remedy}{}", describe_fence_cause(fence, false), as_new.unwrap_or_default()))
+    format!("{}. {remedy}{}", describe_fence_cause(fence, "`node recover`"), as_new.unwrap_or_default())
 }
 
 /// Explains why a node is fenced (neither votes nor serves), without giving a specific remedy. This
@@ -137,13 +141,13 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
 pub(crate) fn explain_fence(fence: Fence) -> String {
     format!(
         "{}. While the node runs, its log and `kv doctor` print the commands that lift the fence",
-        describe_fence_cause(fence, false)
+        describe_fence_cause(fence, "`node recover`")
     )
 }
 
 /// Describes why the node is fenced, that is, has stopped voting and serving. The `witness` field
-/// in `fence` is the peer that reported the problem.
-fn describe_fence_cause(fence: Fence, is_embedded: bool) -> String {
+/// in `fence` is the peer that reported the problem. `recovery` names what replaces a cluster.
+pub fn describe_fence_cause(fence: Fence, recovery: &str) -> String {
     let number = usize::from;
     match fence {
         Fence::OtherStore { witness, .. } => {
@@ -162,8 +166,7 @@ fn describe_fence_cause(fence: Fence, is_embedded: bool) -> String {
         Fence::Removed => "this node was removed from the cluster, and can be switched off".into(),
         Fence::Damaged { .. } => "this node's store is damaged, and it asks its peers for a repair".into(),
         Fence::Succeeded { witness } => format!(
-            "{} has replaced this node's cluster, and the new cluster answers at the address of node {}",
-            if is_embedded { "a recovery" } else { "`node recover`" },
+            "{recovery} has replaced this node's cluster, and the new cluster answers at the address of node {}",
             number(witness)
         ),
         _ => format!("{fence:?}"),
@@ -204,48 +207,4 @@ pub(crate) fn explain_handshake_refusal(refusal: Refusal, refuser: u64, refused:
         }
         _ => return None,
     })
-}
-
-/// Explains why a node that is embedded in another program is fenced (neither votes nor serves).
-/// The remedy names functions of the library instead of commands.
-fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
-    let remedy = match fence {
-        Fence::Removed | Fence::Succeeded { .. } => JOIN_AGAIN_ADVICE,
-        Fence::Copy { .. } => &format!(
-            "If the node's original disk still exists, start the node on that disk. Otherwise start it again with \
-             `Node::open`, so that its peers repair it. If they cannot: {EMBEDDED_LOST_DISK_ADVICE}"
-        ),
-        _ => &format!(
-            "If the node's original disk still exists, start the node on that disk. {EMBEDDED_LOST_DISK_ADVICE}"
-        ),
-    };
-    let pause = if is_paused { ". This node pauses until the other cluster stops connecting to it" } else { "" };
-    format!("{}{pause}. {remedy}", describe_fence_cause(fence, true))
-}
-
-/// Explains why a peer connection was rejected. A server gets the `Display` text of `rejection`,
-/// which suggests commands. An embedded node gets a text that names library functions instead.
-pub(crate) fn explain_connection_rejection(rejection: &Rejection, setup: &NodeSetup) -> String {
-    match rejection {
-        _ if !setup.is_embedded => rejection.to_string(),
-        Rejection::Certificate(node) => format!(
-            "the certificate of node {node} names neither that node nor a host that the receiving node knows for \
-             node {node}. If the receiving node was down while node {node} was added, start the receiving node with \
-             `Config::with_peer_host({node}, HOST)`"
-        ),
-        Rejection::Removed(node) => format!("node {node} was removed from the cluster. {JOIN_AGAIN_ADVICE}"),
-        Rejection::Store(node) => {
-            format!(
-                "node {node} has a different data directory than before. If the old disk is lost, call \
-                 `Handle::replace`"
-            )
-        }
-        Rejection::Level(level, _) => {
-            format!(
-                "the cluster has feature level {level}, which the connecting node's state machine does not \
-                support: upgrade that node"
-            )
-        }
-        _ => rejection.to_string(),
-    }
 }

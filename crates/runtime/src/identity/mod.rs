@@ -4,6 +4,7 @@
 //! rules at each handshake, and explains their verdicts.
 
 pub(crate) mod address_book;
+pub(crate) mod advice;
 pub(crate) mod arrivals;
 pub(crate) mod explanation;
 pub(crate) mod handshake;

@@ -2,10 +2,10 @@
 //! such clusters refuse each other, but both keep running. So each node shows a summary of both
 //! sides, from which the operator can see which cluster has the right data.
 
+use super::advice::{Advice, Remedy};
 use super::refused_stores::DISK_REFUSAL_RECORD_TTL;
-use crate::advice::NodeSetup;
 use crate::host;
-use crate::machine::{DataSummary, Hosted};
+use crate::machine::{DataSummary, RuntimeMachine};
 use crate::node::NodeHandle;
 use parking_lot::Mutex;
 use parking_lot::MutexGuard;
@@ -66,7 +66,7 @@ impl OtherClusters {
 
     /// Runs the background task that counts the keys of `node` on request, for the data summary
     /// that handshakes send to nodes of other clusters. Runs until the task is aborted.
-    pub(crate) async fn serve_data_summary_requests<M: Hosted>(&self, node: NodeHandle<M>) {
+    pub(crate) async fn serve_data_summary_requests<M: RuntimeMachine>(&self, node: NodeHandle<M>) {
         loop {
             self.summary_wanted.notified().await;
             let Ok(state) = node.applied().await else { return };
@@ -94,12 +94,12 @@ impl OtherClusters {
 
     /// Records a handshake with `other`, a node of another cluster. Warns when that node is first
     /// seen, and again when it first reports its data.
-    pub(crate) fn record_handshake(&self, setup: Option<&NodeSetup>, own: ClusterSummary, other: ClusterSummary) {
+    pub(crate) fn record_handshake(&self, advice: &dyn Advice, own: ClusterSummary, other: ClusterSummary) {
         let summaries = &mut *self.lock_unexpired_summaries();
         let before = summaries.others.extract_if(.., |(_, known)| known.address == other.address).last();
         if summaries.others.len() < FOREIGN_NODES_MAX {
             if before.is_none_or(|(_, known)| known.data_summary.is_none() && other.data_summary.is_some()) {
-                let hint = if setup.is_some_and(|it| it.is_embedded) { "" } else { ": see `kv doctor`" };
+                let hint = advice.remedy(Remedy::CompareClusters);
                 tracing::warn!(
                     "this node, {own}, refuses a node of another cluster, {other}. Either cluster may have your \
                      data{hint}"

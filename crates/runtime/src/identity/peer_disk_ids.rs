@@ -446,6 +446,7 @@ impl PeerDiskIds {
                 identity,
                 view,
                 self.refused.node_setup_for_error_advice(*node),
+                self.refused.advice(*node),
             )
             .map(Arc::from),
             is_removed: identity.record().fence == Some(Fence::Removed),
@@ -530,8 +531,8 @@ impl PeerDiskIds {
     pub fn explain_bootstrap_wait(&self) -> Option<String> {
         let awaited = self.admission.borrow().awaited.clone()?;
         let has_recorded_peers = !self.lock().identity.record().peer_disk_ids.is_empty();
-        let setup = self.refused.node_setup_for_error_advice(self.roster.own_node_id());
-        Some(explanation::explain_bootstrap_wait(&awaited, has_recorded_peers, setup))
+        let advice = self.refused.advice(self.roster.own_node_id());
+        Some(explanation::explain_bootstrap_wait(&awaited, has_recorded_peers, advice))
     }
 
     /// Whether this node waits for some initial members, although a majority of them runs.

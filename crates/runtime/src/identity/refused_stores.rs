@@ -9,6 +9,7 @@
 //! A refused node retries every second. A refusal that is not repeated expires, since one of the
 //! two nodes has presumably stopped.
 
+use super::advice::Advice;
 use super::other_clusters::OtherClusters;
 use crate::advice::NodeSetup;
 use parking_lot::Mutex;
@@ -31,7 +32,7 @@ const MOVE_DIRECTORY_ASIDE_ADVICE: &str =
 
 /// Why this node refuses the disk of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RefusalReason {
+pub enum RefusalReason {
     /// The peer had another disk before, and no operator has declared it replaced.
     Unexpected,
     /// The peer was replaced, and acknowledged writes could be lost if its new disk voted now.
@@ -95,14 +96,20 @@ pub struct DiskRefusals {
     /// This node's addresses and paths. Error messages fill them into the commands that they
     /// suggest to the operator. Set before the node starts.
     pub setup: OnceLock<NodeSetup>,
+    /// The advice of a program that has no such commands. Set before the node starts.
+    pub own_advice: OnceLock<&'static dyn Advice>,
 }
 
 impl DiskRefusals {
     /// Returns this node's addresses and paths, for the commands that error messages suggest to the
-    /// operator. Returns placeholders if they were never set, as in a node that is embedded as a
-    /// library.
+    /// operator. Returns placeholders if they were never set.
     pub(crate) fn node_setup_for_error_advice(&self, this_node: u64) -> &NodeSetup {
         self.setup.get_or_init(|| NodeSetup::with_placeholders(this_node))
+    }
+
+    /// Returns the words in which the node's program gives advice.
+    pub(crate) fn advice(&self, this_node: u64) -> &dyn Advice {
+        self.own_advice.get().copied().unwrap_or_else(|| self.node_setup_for_error_advice(this_node))
     }
 
     /// Records that a peer has reported that this node was removed from the cluster.
@@ -165,10 +172,7 @@ impl DiskRefusals {
     /// text.
     pub fn refused_peers_with_advice(&self, this_node: u64) -> Vec<(u64, String)> {
         let refused = self.of_peers.unexpired_records(Instant::now());
-        refused
-            .into_iter()
-            .map(|(peer, reason)| (peer, refusal_advice(self.node_setup_for_error_advice(this_node), peer, reason)))
-            .collect()
+        refused.into_iter().map(|(peer, reason)| (peer, self.advice(this_node).refused_disk(peer, reason))).collect()
     }
 
     /// Returns the peers whose disk this node has refused since its start.
@@ -183,13 +187,9 @@ impl DiskRefusals {
 }
 
 /// Explains why this node refuses the disk of `peer`, and what the operator can do.
-fn refusal_advice(setup: &NodeSetup, peer: u64, reason: RefusalReason) -> String {
+pub(crate) fn refusal_advice(setup: &NodeSetup, peer: u64, reason: RefusalReason) -> String {
     let this_node = setup.node;
     match reason {
-        RefusalReason::Unexpected | RefusalReason::NotEmpty | RefusalReason::Copy if setup.is_embedded => format!(
-            "node {peer} has another disk than before, or a copy of its disk, so this node refuses its connections. \
-             Start node {peer} on its original disk. If that disk is lost, call `Handle::replace`"
-        ),
         RefusalReason::Unexpected if setup.is_paxos_etcd() => format!(
             "node {peer} has another store than before (the disk ID of its data directory has changed), and this \
              node refuses it. Start node {peer} on its original disk. If that disk is lost, `kv doctor` prints the \

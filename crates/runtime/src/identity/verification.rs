@@ -289,12 +289,10 @@ impl AddressBook {
             }
             HandshakeRefusal::Outright(_) => None,
         };
-        advice.map(|(_, why)| why).or(in_words).unwrap_or_else(|| {
-            explanation::explain_connection_rejection(
-                &rejection,
-                peer_disk_ids.refused.node_setup_for_error_advice(self.me.from),
-            )
-        })
+        advice
+            .map(|(_, why)| why)
+            .or(in_words)
+            .unwrap_or_else(|| peer_disk_ids.refused.advice(self.me.from).rejection(&rejection))
     }
 }
 
@@ -325,7 +323,7 @@ impl PeerDiskIds {
         }
         if is_foreign {
             self.refused.other_clusters.record_handshake(
-                self.refused.setup.get(),
+                self.refused.advice(self.roster.own_node_id()),
                 ClusterSummary {
                     address: self.roster.own_address(),
                     cluster_id: record.cluster,

@@ -26,8 +26,8 @@ impl EncodingComparer {
     }
 }
 
-/// Compares two ordered lists of snapshot items, as [`Hosted::changes`](super::Hosted::changes)
-/// does by default.
+/// Compares two ordered lists of snapshot items, as
+/// [`RuntimeMachine::changes`](super::RuntimeMachine::changes) does by default.
 pub fn changed_items<P: Ord + Serialize, I: Eq + Serialize>(
     old: impl Iterator<Item = (P, I)>,
     new: impl Iterator<Item = (P, I)>,

@@ -1,10 +1,10 @@
-//! Implements `Hosted` for [`Kv`]: the machine of the runtime's tests, and the encoding of the
-//! entries and keys that the key-value store keeps from before it had revisions.
+//! Implements `RuntimeMachine` for [`Kv`]: the machine of the runtime's tests, and the encoding of
+//! the entries and keys that the key-value store keeps from before it had revisions.
 //!
 //! No `match` on a command has a wildcard arm. So a new kind of command does not compile until its
 //! size is defined here.
 
-use super::{Hosted, append_encoded, decode_exact};
+use super::{RuntimeMachine, append_encoded, decode_exact};
 use paxos_consensus::kv::{Command, Kv, Put, StoreKey, Versioned};
 use paxos_consensus::machine::StateMachine;
 use std::borrow::Cow;
@@ -20,9 +20,9 @@ pub(super) fn key_on_disk(key: &str) -> &[u8] {
     if key.is_empty() { EMPTY_KEY_ON_DISK } else { key.as_bytes() }
 }
 
-impl Hosted for Kv {
+impl RuntimeMachine for Kv {
     const NAME: &'static str = "kv";
-    const IS_BUILT_IN: bool = true;
+    const IS_KEY_VALUE_STORE: bool = true;
 
     fn changes<'a>(&'a self, before: &'a Kv) -> impl Iterator<Item = (StoreKey, Option<Versioned>)> + 'a {
         Kv::changes(self, before)

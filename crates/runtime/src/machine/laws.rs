@@ -1,7 +1,7 @@
-//! Tests that a state machine obeys the laws of [`Hosted`]: the requirements that its methods
-//! document, and on which the storage layer relies.
+//! Tests that a state machine obeys the laws of [`RuntimeMachine`]: the requirements that its
+//! methods document, and on which the storage layer relies.
 
-use super::Hosted;
+use super::RuntimeMachine;
 use super::readable::{
     LMDB_KEY_BYTES_MAX, check_command_is_allowed_and_decodable, check_item_is_decodable, check_reply_is_decodable,
 };
@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The number of steps for which [`broken_law`] cycles through the given commands.
 const LAW_CHECK_COMMAND_COUNT: usize = 200;
 
-/// Applies `commands` to a machine of type `M`, and checks that its methods of [`Hosted`] meet
-/// their documented requirements (laws). Returns a description of the first violation, if any.
+/// Applies `commands` to a machine of type `M`, and checks that its methods of [`RuntimeMachine`]
+/// meet their documented requirements (laws). Returns a description of the first violation, if any.
 /// `paxos_spec::broken_law` checks the requirements of `StateMachine` instead.
 ///
 /// ```
@@ -24,7 +24,7 @@ const LAW_CHECK_COMMAND_COUNT: usize = 200;
 /// };
 /// assert_eq!(paxos_runtime::machine::broken_law::<Kv>(&[put("v"), put("")]), None);
 /// ```
-pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
+pub fn broken_law<M: RuntimeMachine>(commands: &[M::Command]) -> Option<String> {
     let mut machine = M::default();
     // Cycle through the commands, but skip one in every second cycle, so that each command is
     // applied after varying predecessors.
@@ -41,11 +41,7 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
             // encoding.
             let command_check =
                 if M::is_allowed(command) { check_command_is_allowed_and_decodable::<M>(command) } else { Ok(()) };
-            command_check
-                .and(check_reply_is_decodable::<M>(&reply))
-                .and_then(|()| items())
-                .err()
-                .filter(|_| !M::IS_BUILT_IN)
+            command_check.and(check_reply_is_decodable::<M>(&reply)).and_then(|()| items()).err()
         });
         if let Some(violation) = violation {
             return Some(format!("{violation}\nafter {command:?}, in the state {before:?}"));
@@ -56,7 +52,7 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
 
 /// Checks that `after.changes(before)` reports exactly the entries in which the two machines
 /// differ. Returns a description of the mismatch, or `None` if there is none.
-fn find_misreported_changes<M: Hosted>(before: &M, after: &M) -> Option<String> {
+fn find_misreported_changes<M: RuntimeMachine>(before: &M, after: &M) -> Option<String> {
     // This does not call `changed_items`, which is the default of `changes`, and so is under test.
     let old: BTreeMap<_, _> = before.items(None).collect();
     let new: BTreeMap<_, _> = after.items(None).collect();
@@ -88,7 +84,7 @@ fn is_identical<T: PartialEq + Serialize>(one: &T, other: &T) -> bool {
 /// Checks that each entry of `machine` has its own key on disk, and that reading all records back
 /// restores an equal machine. Returns a description of the first violation, or `None` if there is
 /// none.
-fn find_disk_round_trip_violation<M: Hosted>(machine: &M) -> Option<String> {
+fn find_disk_round_trip_violation<M: RuntimeMachine>(machine: &M) -> Option<String> {
     let mut records = BTreeMap::new();
     let mut restored = M::default();
     restored.set_floor(machine.floor());
@@ -119,7 +115,7 @@ fn find_disk_round_trip_violation<M: Hosted>(machine: &M) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::broken_law;
-    use crate::machine::{Hosted, changed_items};
+    use crate::machine::{RuntimeMachine, changed_items};
     use paxos_consensus::kv::{Command, Kv, Put};
     use paxos_consensus::machine::StateMachine;
     use std::borrow::Cow;
@@ -183,7 +179,7 @@ mod tests {
         }
     }
 
-    impl<const FAULT: u8> Hosted for FaultyMachine<FAULT> {
+    impl<const FAULT: u8> RuntimeMachine for FaultyMachine<FAULT> {
         const NAME: &'static str = "pair";
 
         fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (bool, Option<u64>)> + 'a {

@@ -1,34 +1,7 @@
-//! The storage and network hooks that a node needs from a state machine.
+//! What a node needs from a state machine, beyond [`StateMachine`].
 //!
-//! [`StateMachine`] is the interface between the log and the machine. [`Hosted`] adds what the disk
-//! and the network need. For a machine of one's own, two lines are enough:
-//!
-//! ```
-//! # use paxos_consensus::machine::StateMachine;
-//! # use paxos_runtime::machine::Hosted;
-//! # #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-//! # struct Counter(u64);
-//! # impl StateMachine for Counter {
-//! #     type Command = u64;
-//! #     type Reply = u64;
-//! #     type Query = ();
-//! #     type Answer = u64;
-//! #     type Place = ();
-//! #     type Item = u64;
-//! #     fn apply(&mut self, add: &u64) -> u64 { self.0 = self.0.wrapping_add(*add); self.0 }
-//! #     fn size(_: &u64) -> usize { 8 }
-//! #     fn query(&self, _: &()) -> u64 { self.0 }
-//! #     fn items(&self, after: Option<&()>) -> impl Iterator<Item = ((), u64)> {
-//! #         after.is_none().then_some(((), self.0)).into_iter()
-//! #     }
-//! #     fn put(&mut self, _: (), item: u64) { self.0 = item; }
-//! #     fn reply_size(_: &u64) -> usize { 8 }
-//! #     fn item_size(_: &(), _: &u64) -> usize { 8 }
-//! # }
-//! impl Hosted for Counter {
-//!     const NAME: &'static str = "counter";
-//! }
-//! ```
+//! The key-value store implements [`RuntimeMachine`] directly. An application implements the small
+//! trait `paxos_embed::Hosted` instead, and that crate adapts it.
 
 mod changes;
 mod counts;
@@ -95,38 +68,33 @@ pub struct DataSummary {
     pub keys: u64,
 }
 
-/// A state machine that nodes run.
-///
-/// Only `NAME` is required. A machine that tracks its own changes can also implement
-/// [`Hosted::changes`], so that the node pauses for less time when it saves a snapshot.
-pub trait Hosted: StateMachine {
+/// A state machine that nodes run. Only `NAME` is required.
+pub trait RuntimeMachine: StateMachine {
     /// The name of the machine. A node refuses data directories and peers that belong to a machine
     /// with another name.
     const NAME: &'static str;
 
     /// The version of the machine. Raise it if new code derives different snapshot items from the
-    /// same log. Embedded nodes compare their states only with peers of the same version.
+    /// same log. Nodes compare their states only with peers of the same version.
     const VERSION: u32 = 0;
 
-    /// Whether this state machine is the built-in key-value store. The runtime may then assume that
-    /// the machine is cheap to clone, and that encoding and decoding do not change its values.
-    const IS_BUILT_IN: bool = false;
+    /// Whether this is the key-value store, which has its own store format and its own bounds on
+    /// decoded messages.
+    const IS_KEY_VALUE_STORE: bool = false;
 
-    /// Whether `paxos-embed` runs the machine. Error messages then do not suggest the server's
-    /// commands.
-    const IS_EMBEDDED: bool = false;
+    /// Whether a snapshot visits the whole state, so that the machine may put it off (see
+    /// [`StateMachine::affords_snapshot`]). The node then limits the log by its size, and counts it
+    /// as used space.
+    const HAS_COSTLY_SNAPSHOTS: bool = false;
+
+    /// Whether [`RuntimeMachine::key`] keeps neighbouring items together on disk. If it does not,
+    /// the node saves the chunks of an arriving snapshot in batches.
+    const HAS_CLUSTERED_KEYS: bool = true;
 
     /// The maximum nesting depth of a message. Fields, elements and the contents of variants each
     /// count as one level. Set this if one of the machine's types is recursive; otherwise a peer
     /// can overflow the decoder's stack. The replica's own types take fewer than 16 levels.
     const NESTING_MAX: usize = usize::MAX;
-
-    /// Has no effect, because no node calls it. A machine need not define it.
-    #[deprecated = "no node calls it"]
-    #[expect(clippy::unimplemented, reason = "it is never called")]
-    fn probe() -> Self::Query {
-        unimplemented!("the machine does not define `Hosted::probe`")
-    }
 
     /// The snapshot items that changed since `before`, ordered by their keys (`Place`). Each key
     /// comes with the new item, or `None` if the item was removed. The store saves a snapshot by
@@ -211,8 +179,8 @@ pub trait Hosted: StateMachine {
         Self::size(command)
     }
 
-    /// Estimates how much more space than [`Hosted::memory`] the state needs for what `command`
-    /// adds, in the units of [`Hosted::free_memory_bytes`].
+    /// Estimates how much more space than [`RuntimeMachine::memory`] the state needs for what
+    /// `command` adds, in the units of [`RuntimeMachine::free_memory_bytes`].
     fn space_overhead_bytes(_command: &Self::Command) -> usize {
         0
     }
@@ -221,7 +189,6 @@ pub trait Hosted: StateMachine {
     /// table changes. A node publishes the table to its request handlers before it answers any
     /// request, so that a read is authorized against the same state that answers it. This is called
     /// often, so it must be cheap.
-    #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn permissions(&self) -> PermissionsRecord {
         PermissionsRecord::default()
     }
@@ -256,14 +223,12 @@ pub trait Hosted: StateMachine {
     }
 
     /// Returns the number of tombstones: the records that the machine keeps of deleted entries.
-    #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn tombstones(&self) -> usize {
         0
     }
 
     /// Returns the command that garbage-collects tombstones (the records of deleted entries) until
     /// at most `keep` remain. Returns `None` if the machine has no such command.
-    #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn collect(_keep: u64) -> Option<Self::Command> {
         None
     }
@@ -272,23 +237,21 @@ pub trait Hosted: StateMachine {
     ///
     /// The key-value store saves its version floor here: the version that it reports for keys that
     /// do not exist. A snapshot item that holds only this number needs no record on disk.
-    #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn floor(&self) -> u64 {
         0
     }
 
-    /// Restores the separately saved number that [`Hosted::floor`] returned, when the state is
-    /// loaded from disk.
-    #[cfg_attr(not(feature = "server"), doc(hidden))]
+    /// Restores the separately saved number that [`RuntimeMachine::floor`] returned, when the state
+    /// is loaded from disk.
     fn set_floor(&mut self, _floor: u64) {}
 
     /// Returns the database key for the snapshot item whose position in the snapshot is `place`.
     /// Different positions must have different keys, of at most 511 bytes.
     ///
     /// Returns `None` for an item that needs no record, because it holds only the separately saved
-    /// number of [`Hosted::floor`].
+    /// number of [`RuntimeMachine::floor`].
     fn key(place: &Self::Place) -> Option<Cow<'_, [u8]>> {
-        Some(shorten_key(append_encoded(place, vec![0])).into())
+        Some(default_key(place).into())
     }
 
     /// Encodes the snapshot entry `item`, whose key is `place`, as a record for the disk. Appends
@@ -304,6 +267,12 @@ pub trait Hosted: StateMachine {
     }
 }
 
+/// Returns the database key of `place` for a machine that defines none: its encoding, shortened if
+/// necessary.
+pub fn default_key(place: &impl Serialize) -> Vec<u8> {
+    shorten_key(append_encoded(place, vec![0]))
+}
+
 /// Shortens a key that is longer than `KEY_BYTES_MAX` by replacing its end with a hash.
 fn shorten_key(mut key: Vec<u8>) -> Vec<u8> {
     if key.len() > KEY_BYTES_MAX {
@@ -315,13 +284,13 @@ fn shorten_key(mut key: Vec<u8>) -> Vec<u8> {
 }
 
 /// Encodes `value`, and appends the bytes to `to`.
-pub(crate) fn append_encoded<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
+pub fn append_encoded<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
     postcard::serialize_with_flavor(value, to)
         .expect("encoding should succeed, because the state machine's types must be serializable")
 }
 
 /// Decodes a value that must span all of `bytes`. An error describes what is wrong with them.
-pub(crate) fn decode_exact<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub fn decode_exact<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
         Ok((_, rest)) => Err(format!("{} unexpected trailing bytes follow the encoded value", rest.len())),
@@ -331,12 +300,12 @@ pub(crate) fn decode_exact<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use super::Hosted;
+    use super::RuntimeMachine;
     use paxos_consensus::kv::{Command, Kv, Put};
     use paxos_consensus::machine::StateMachine;
     use std::collections::BTreeMap;
 
-    /// A user-defined machine that relies on the default methods of `Hosted`.
+    /// A user-defined machine that relies on the default methods of `RuntimeMachine`.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub(crate) struct WordCounts(BTreeMap<String, u64>);
 
@@ -376,7 +345,7 @@ mod tests {
         }
     }
 
-    impl Hosted for WordCounts {
+    impl RuntimeMachine for WordCounts {
         const NAME: &'static str = "words";
     }
 

@@ -1,4 +1,4 @@
-//! Implements `Hosted` for [`Mvcc`], the multi-version key-value store that feature level 2
+//! Implements `RuntimeMachine` for [`Mvcc`], the multi-version key-value store that feature level 2
 //! enables.
 //!
 //! Commands and snapshot items that already existed below feature level 2 are handled by the
@@ -7,7 +7,7 @@
 
 use super::mvcc_memory::{added_footprint, value_bytes_in_memory};
 use super::tokens::peer_token;
-use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shorten_key};
+use super::{PermissionsRecord, RequestConstraints, RuntimeMachine, append_encoded, decode_exact, shorten_key};
 use paxos_consensus::kv::{Kv, Versioned};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::executor::Executor;
@@ -34,9 +34,9 @@ fn restore_memory_ceiling(quota: u64) -> u64 {
     quota.saturating_add(quota / 4)
 }
 
-impl Hosted for Mvcc {
+impl RuntimeMachine for Mvcc {
     const NAME: &'static str = Kv::NAME;
-    const IS_BUILT_IN: bool = true;
+    const IS_KEY_VALUE_STORE: bool = true;
     /// Each nested transaction adds three levels of nesting to the encoded message.
     const NESTING_MAX: usize = 32 + 3 * DEPTH_MAX;
 

@@ -2,7 +2,7 @@
 //! are sent or stored. The checks call [`check_round_trip`] with the machine's limits and disk
 //! format.
 
-use super::{COMMAND_MAX, Hosted, ITEM_MAX};
+use super::{COMMAND_MAX, ITEM_MAX, RuntimeMachine};
 use paxos_consensus::encoding::{check_round_trip, encoded_bytes};
 use paxos_store::limits::COMMAND_BYTES_MAX;
 use std::fmt::Debug;
@@ -11,7 +11,7 @@ use std::fmt::Debug;
 pub(super) const LMDB_KEY_BYTES_MAX: usize = 511;
 
 /// Fails unless every node can decode and accept `command`.
-pub fn check_command_is_allowed_and_decodable<M: Hosted>(command: &M::Command) -> Result<(), String> {
+pub fn check_command_is_allowed_and_decodable<M: RuntimeMachine>(command: &M::Command) -> Result<(), String> {
     if !M::is_allowed(command) {
         return Err(format!(
             "the command is larger than {COMMAND_MAX} bytes, or not allowed by `StateMachine::is_allowed`"
@@ -19,20 +19,19 @@ pub fn check_command_is_allowed_and_decodable<M: Hosted>(command: &M::Command) -
     }
     // A state machine may allow commands larger than `COMMAND_MAX` bytes, as long as they fit in a
     // Paxos `Promise` message.
-    let round_trip = if M::IS_BUILT_IN { Ok(()) } else { check_round_trip(command, COMMAND_BYTES_MAX, M::NESTING_MAX) };
-    round_trip.map_err(|why| format!("the command {why}"))
+    check_round_trip(command, COMMAND_BYTES_MAX, M::NESTING_MAX).map_err(|why| format!("the command {why}"))
 }
 
 /// Fails unless every node can decode `reply`. Replies must be decodable because sessions cache
 /// them, and snapshots contain the sessions.
-pub fn check_reply_is_decodable<M: Hosted>(reply: &M::Reply) -> Result<(), String> {
+pub fn check_reply_is_decodable<M: RuntimeMachine>(reply: &M::Reply) -> Result<(), String> {
     check_round_trip(reply, ITEM_MAX, M::NESTING_MAX)
         .map_err(|why| format!("the reply {} {why}", truncated_debug_text(reply)))
 }
 
 /// Checks that the snapshot item `item` and its key `place` can be decoded again after they are
 /// sent in a message or written to disk.
-pub fn check_item_is_decodable<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), String> {
+pub fn check_item_is_decodable<M: RuntimeMachine>(place: &M::Place, item: &M::Item) -> Result<(), String> {
     check_round_trip(place, ITEM_MAX, M::NESTING_MAX)
         .map_err(|why| format!("the key {} {why}", truncated_debug_text(place)))?;
     let fault = |why: &str| format!("the item at {} {why}", truncated_debug_text(place));

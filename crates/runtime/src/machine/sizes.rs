@@ -2,10 +2,10 @@
 //! size in bytes.
 //!
 //! The size of a message follows from its [`Payload`]. The size of a command comes from the state
-//! machine: see [`Hosted::memory`].
+//! machine: see [`RuntimeMachine::memory`].
 
 use crate::RequestOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use paxos_consensus::replica::configuration::Role;
 use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::message::{Act, Entry, MessageOf, Operation, Payload, Request};
@@ -30,7 +30,7 @@ pub(crate) struct RequestSize {
 }
 
 impl RequestSize {
-    pub(crate) fn of<M: Hosted>(request: &RequestOf<M>) -> RequestSize {
+    pub(crate) fn of<M: RuntimeMachine>(request: &RequestOf<M>) -> RequestSize {
         let bytes = request_memory_bytes::<M>(request);
         let overhead = match request {
             Request::Write { act: Act::Apply(command), .. } => M::space_overhead_bytes(command),
@@ -41,7 +41,7 @@ impl RequestSize {
 }
 
 /// Estimates the memory that `request` takes, in bytes.
-pub(crate) fn request_memory_bytes<M: Hosted>(request: &RequestOf<M>) -> usize {
+pub(crate) fn request_memory_bytes<M: RuntimeMachine>(request: &RequestOf<M>) -> usize {
     match request {
         Request::Write { act, .. } => act_memory_bytes::<M>(act),
         Request::Read(_) | Request::LocalRead(_) | Request::Barrier | Request::LocalBarrier => MEMORY_OVERHEAD_BYTES,
@@ -49,7 +49,7 @@ pub(crate) fn request_memory_bytes<M: Hosted>(request: &RequestOf<M>) -> usize {
 }
 
 /// Estimates the memory that `message` takes, in bytes.
-pub(crate) fn message_memory_bytes<M: Hosted>(message: &MessageOf<M>) -> usize {
+pub(crate) fn message_memory_bytes<M: RuntimeMachine>(message: &MessageOf<M>) -> usize {
     match message.properties().payload {
         Payload::Request(request) => request_memory_bytes::<M>(request),
         Payload::Operations(operations) => operations_memory_bytes::<M>(operations),
@@ -65,11 +65,11 @@ pub(crate) fn message_memory_bytes<M: Hosted>(message: &MessageOf<M>) -> usize {
     }
 }
 
-fn entry_memory_bytes<M: Hosted>(entry: &Entry<M::Command>) -> usize {
+fn entry_memory_bytes<M: RuntimeMachine>(entry: &Entry<M::Command>) -> usize {
     operations_memory_bytes::<M>(entry.operations())
 }
 
-fn operations_memory_bytes<M: Hosted>(operations: &[Operation<M::Command>]) -> usize {
+fn operations_memory_bytes<M: RuntimeMachine>(operations: &[Operation<M::Command>]) -> usize {
     let bytes = |operation: &_| match operation {
         Operation::InSession { act, .. } => act_memory_bytes::<M>(act),
         Operation::Open { .. } => MEMORY_OVERHEAD_BYTES,
@@ -77,7 +77,7 @@ fn operations_memory_bytes<M: Hosted>(operations: &[Operation<M::Command>]) -> u
     MEMORY_OVERHEAD_BYTES + operations.iter().map(bytes).sum::<usize>()
 }
 
-fn act_memory_bytes<M: Hosted>(act: &Act<M::Command>) -> usize {
+fn act_memory_bytes<M: RuntimeMachine>(act: &Act<M::Command>) -> usize {
     match act {
         Act::Apply(command) => MEMORY_OVERHEAD_BYTES + M::memory(command),
         Act::ChangeSettings(changes) => MEMORY_OVERHEAD_BYTES + changes.len() * size_of::<Change>(),

@@ -67,13 +67,14 @@ pub enum MemoryPressure {
 }
 
 /// How much memory is left below the operating system's limit, compared with the
-/// [`safety_margin_bytes`] that the process tries to keep free.
+/// safety margin that the process tries to keep free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MemoryHeadroom {
+pub enum MemoryHeadroom {
+    /// The free memory is at least twice the safety margin.
     Enough,
-    /// The free memory is less than twice the [`safety_margin_bytes`].
+    /// The free memory is less than twice the safety margin.
     Low,
-    /// The free memory is less than the [`safety_margin_bytes`].
+    /// The free memory is less than the safety margin.
     Exhausted,
 }
 
@@ -188,7 +189,7 @@ impl Gauge {
     ///
     /// Returns the quota if the process is now limited to it, and `None` if the process may use
     /// more.
-    pub(crate) fn enforce_default_quota(self, is_new_store: bool) -> Option<u64> {
+    pub fn enforce_default_quota(self, is_new_store: bool) -> Option<u64> {
         self.0.is_enforced.store(is_new_store, Relaxed);
         let limits = self.0.limits.load();
         Some(limits.quota).filter(|quota| *quota == self.effective_limit(limits))
@@ -226,7 +227,7 @@ impl Gauge {
 
     /// Counts `bytes` as used from now on, for a future allocation that cannot be refused. Replaces
     /// the previous reservation.
-    pub(crate) fn set_reserved_bytes(self, bytes: u64) {
+    pub fn set_reserved_bytes(self, bytes: u64) {
         self.0.reserved.store(bytes, Relaxed);
     }
 
@@ -276,7 +277,8 @@ impl Gauge {
         self.0.reading.borrow().map_or(MemoryPressure::Low, |reading| reading.pressure)
     }
 
-    pub(crate) fn headroom(self) -> MemoryHeadroom {
+    /// Returns how much memory was left at the last measurement.
+    pub fn headroom(self) -> MemoryHeadroom {
         self.0.reading.borrow().map_or(MemoryHeadroom::Enough, |reading| reading.headroom)
     }
 

@@ -4,7 +4,7 @@ use super::driver::{disk::DiskJobCompletion, output_router::Envelope};
 use super::notifier::Notifier;
 use super::requests::applied_state::StatePublisher;
 use crate::RequestOf;
-use crate::machine::{Hosted, PermissionsRecord};
+use crate::machine::{PermissionsRecord, RuntimeMachine};
 use crate::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use crossbeam_channel::Receiver;
 use paxos_consensus::identity::{AwaitedMembers, Participation, View};
@@ -64,7 +64,7 @@ pub struct Common {
 
 impl Common {
     /// Extracts the settings from the applied state `executor`.
-    pub fn from_state<M: Hosted>(executor: &Executor<M>) -> Common {
+    pub fn from_state<M: RuntimeMachine>(executor: &Executor<M>) -> Common {
         let settings = executor.settings.clone();
         let is_complete = settings.as_ref().is_none_or(|settings| settings.complete_at() <= executor.applied);
         Common { settings, is_complete }
@@ -99,7 +99,7 @@ impl ParticipationStatus {
 }
 
 /// A message from a peer that is queued for the node loop.
-pub struct PeerMessage<M: Hosted = Kv> {
+pub struct PeerMessage<M: RuntimeMachine = Kv> {
     pub(super) src: Id,
     pub(super) envelope: Envelope<M>,
     /// An estimate of the message's size.
@@ -115,7 +115,7 @@ pub type NumberedRequest<M = Kv> = (u64, RequestOf<M>);
 pub(super) type Inspection<M> = Box<dyn FnOnce(&State<M>, Participation) + Send>;
 
 /// One input for the node loop.
-pub(super) enum NodeLoopInput<M: Hosted> {
+pub(super) enum NodeLoopInput<M: RuntimeMachine> {
     Message(PeerMessage<M>),
     Request(NumberedRequest<M>),
     Committed(DiskJobCompletion<M>),
@@ -123,7 +123,7 @@ pub(super) enum NodeLoopInput<M: Hosted> {
 
 /// The receivers from which the node's event loop takes peer messages, client requests and control
 /// signals.
-pub(super) struct NodeLoopInbox<M: Hosted> {
+pub(super) struct NodeLoopInbox<M: RuntimeMachine> {
     pub(super) peers: Receiver<PeerMessage<M>>,
     pub(super) requests: Receiver<NumberedRequest<M>>,
     /// The queue of reads, lease renewals and administrative requests. The node loop keeps handling
@@ -138,7 +138,7 @@ pub(super) struct NodeLoopInbox<M: Hosted> {
 }
 
 /// The senders through which the node's event loop publishes its state to other threads.
-pub(super) struct NodeStatePublishers<M: Hosted> {
+pub(super) struct NodeStatePublishers<M: RuntimeMachine> {
     pub(super) status: watch::Sender<Status>,
     pub(super) state: StatePublisher<M>,
     pub(super) common: watch::Sender<Common>,

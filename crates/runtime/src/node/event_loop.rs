@@ -19,7 +19,7 @@ use super::memory_guard::MemoryGuard;
 use super::stale_snapshot::StaleSnapshotDetector;
 use crate::errors::Failure;
 use crate::host::now;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::MemoryPressure;
 use crate::node::observer::observe;
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
@@ -51,7 +51,7 @@ const TIGHT_MEMORY_SNAPSHOT_INTERVAL: Duration = Duration::from_millis(150);
 const STOP_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// The state of the node loop: the driver, its channels, and the monitors that observe it.
-pub(super) struct EventLoop<M: Hosted> {
+pub(super) struct EventLoop<M: RuntimeMachine> {
     driver: ReplicaDriver<M>,
     router: Arc<OutputRouter<M>>,
     inbox: NodeLoopInbox<M>,
@@ -90,7 +90,7 @@ struct StopDeadline {
 }
 
 /// The node loop's ends of its channels to the other threads.
-pub(super) struct LoopChannels<M: Hosted> {
+pub(super) struct LoopChannels<M: RuntimeMachine> {
     pub(super) inbox: NodeLoopInbox<M>,
     pub(super) publish: NodeStatePublishers<M>,
     pub(super) signals: Arc<NodeThreadSignals>,
@@ -98,12 +98,13 @@ pub(super) struct LoopChannels<M: Hosted> {
     pub(super) completions: Receiver<DiskJobCompletion<M>>,
 }
 
-impl<M: Hosted> EventLoop<M> {
+impl<M: RuntimeMachine> EventLoop<M> {
     pub(super) fn new(
         driver: ReplicaDriver<M>,
         router: Arc<OutputRouter<M>>,
         Settings { id, configuration, options, .. }: &Settings,
         configured: Option<Options>,
+        settings_hint: &'static str,
         LoopChannels { inbox, publish, signals, jobs, completions }: LoopChannels<M>,
     ) -> Self {
         let begin = now();
@@ -122,7 +123,7 @@ impl<M: Hosted> EventLoop<M> {
             status: Status::default(),
             leadership: LeaderChangeLogger::new(*id, begin),
             contact: PeerSilenceTracker::new(*id, configuration.members.keys().copied(), options.election.end, begin),
-            differences: SettingsMismatchLogger::new(CommonSettings::of_file(configuration, options)),
+            differences: SettingsMismatchLogger::new(CommonSettings::of_file(configuration, options), settings_hint),
             next_health_sample_at: begin,
             next_memory_check_at: begin,
             stale_snapshot: StaleSnapshotDetector::new(begin),
@@ -256,9 +257,8 @@ impl<M: Hosted> EventLoop<M> {
                 + if pressure == MemoryPressure::Tight { TIGHT_MEMORY_SNAPSHOT_INTERVAL } else { LOOP_POLL_INTERVAL };
             self.apply_memory_quota();
             self.memory_guard.update_fencing(&self.signals.is_fenced_for_memory, now);
-            let has_long_log = M::IS_EMBEDDED
-                && !M::IS_BUILT_IN
-                && self.log_limiter.check_snapshot_due(self.driver.state(), &self.options, now);
+            let has_long_log =
+                M::HAS_COSTLY_SNAPSHOTS && self.log_limiter.check_snapshot_due(self.driver.state(), &self.options, now);
             self.router.health_samples.snapshot_failure.send_replace(self.log_limiter.snapshot_failure.clone());
             if has_long_log
                 || pressure >= MemoryPressure::Tight
@@ -489,7 +489,7 @@ impl<M: Hosted> EventLoop<M> {
                     .into_iter()
                     .for_each(|text| self.router.health_samples.record_event(ClusterEventKind::Other, text));
             }
-            self.differences.log_if_changed(settings, M::IS_EMBEDDED);
+            self.differences.log_if_changed(settings);
             self.contact.set_watched_peers(settings.latest().members.keys().copied(), now());
         }
         self.publish.common.send_replace(common);
@@ -517,7 +517,7 @@ impl<M: Hosted> EventLoop<M> {
 }
 
 /// When the loop ends, even by a panic, sets the published status to "follower, no leader known".
-impl<M: Hosted> Drop for EventLoop<M> {
+impl<M: RuntimeMachine> Drop for EventLoop<M> {
     fn drop(&mut self) {
         self.publish.status.send_modify(|status| (status.role, status.leader) = ("follower", None));
     }

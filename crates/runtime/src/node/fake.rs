@@ -7,7 +7,7 @@ use super::thread::Thread;
 use super::{ClientAnswer, NodeHandle, NumberedRequest};
 use super::{NodeIo, OutputRouter, Peers, Settings, Status, spawn_node_threads};
 use crate::errors::Failure;
-use crate::machine::{Hosted, PermissionsRecord};
+use crate::machine::{PermissionsRecord, RuntimeMachine};
 use crate::options::Options;
 use crate::storage::Store;
 use crate::telemetry::trace::Trace;
@@ -22,13 +22,13 @@ use tokio::sync::watch;
 /// A transport that drops every message.
 pub(super) struct NoPeers;
 
-impl<M: Hosted> Peers<M> for NoPeers {
+impl<M: RuntimeMachine> Peers<M> for NoPeers {
     fn send(&self, _: stateright::actor::Id, _: crate::MessageOf<M>) {}
 }
 
 /// A node handle without a node loop. The test plays the loop: it reads the queued inputs, and
 /// answers the requests.
-pub struct FakeLoop<M: Hosted = Kv> {
+pub struct FakeLoop<M: RuntimeMachine = Kv> {
     /// The handle that the code under test uses.
     pub handle: NodeHandle<M>,
     /// The messages of peers that the handle has queued.
@@ -39,7 +39,7 @@ pub struct FakeLoop<M: Hosted = Kv> {
     _status: watch::Sender<Status>,
 }
 
-impl<M: Hosted> Default for FakeLoop<M> {
+impl<M: RuntimeMachine> Default for FakeLoop<M> {
     fn default() -> Self {
         let router = OutputRouter::new(0.into(), Arc::new(NoPeers), None);
         let NodeChannels { mut handle, inbox, publish } =
@@ -57,7 +57,7 @@ impl<M: Hosted> Default for FakeLoop<M> {
     }
 }
 
-impl<M: Hosted> FakeLoop<M> {
+impl<M: RuntimeMachine> FakeLoop<M> {
     /// Publishes `state` as the applied state.
     pub fn publish_applied_state(&self, state: Executor<M>) {
         self.publisher.lock().publish(state);
@@ -72,7 +72,7 @@ impl<M: Hosted> FakeLoop<M> {
 /// Starts a node loop on `store`, without a transport or background tasks. Join the returned thread
 /// to learn how the loop ended.
 #[expect(clippy::type_complexity, reason = "a handle and a thread")]
-pub fn start_loop<M: Hosted>(
+pub fn start_loop<M: RuntimeMachine>(
     settings: Settings,
     mut store: impl Store<M>,
     peers: Arc<dyn Peers<M>>,
@@ -81,7 +81,7 @@ pub fn start_loop<M: Hosted>(
     let stored = store.load()?;
     let admission = watch::channel(Default::default()).1;
     let io = NodeIo { store: Box::new(store), stored, peers, trace };
-    match spawn_node_threads(settings, None, io, admission, &Options::default())? {
+    match spawn_node_threads(settings, None, io, admission, &Options::default(), "")? {
         (handle, Thread::Real(thread)) => Ok((handle, thread)),
         (_, Thread::Simulated(_)) => Err(Failure::Other("a simulated host has no threads".into())),
     }

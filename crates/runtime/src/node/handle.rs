@@ -18,7 +18,7 @@ use super::requests::waiter::WaitMode;
 use super::shared_loop::SharedLoop;
 use crate::host::now;
 use crate::machine::sizes;
-use crate::machine::{Hosted, PermissionsRecord};
+use crate::machine::{PermissionsRecord, RuntimeMachine};
 use crate::memory::Gauge;
 use crate::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use crate::memory::shares;
@@ -32,6 +32,7 @@ use paxos_consensus::replica::executor::Executor;
 use stateright::actor::Id;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
 /// The byte limit for queued peer messages. A single message may exceed it.
@@ -41,8 +42,9 @@ const INSPECTIONS_MAX: usize = 4096;
 
 /// A handle to a running node. Its clones belong to the same node.
 #[derive(Clone)]
-pub struct NodeHandle<M: Hosted = Kv> {
-    pub(crate) id: Id,
+pub struct NodeHandle<M: RuntimeMachine = Kv> {
+    /// The ID of the node.
+    pub id: Id,
     peers: Sender<PeerMessage<M>>,
     pub(super) requests: Sender<NumberedRequest<M>>,
     pub(super) urgent: Sender<NumberedRequest<M>>,
@@ -66,7 +68,8 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(super) health_samples: Arc<HealthSamples>,
     pub(crate) links: Arc<super::Links>,
     pub(super) delegator: Arc<LeaseRenewalForwarder<M>>,
-    pub(crate) lease_channels: Arc<LeaseChannels>,
+    /// Carries the messages between the voters for leases.
+    pub lease_channels: Arc<LeaseChannels>,
 }
 
 /// What has become of a peer's message that was passed to the node loop.
@@ -79,13 +82,13 @@ pub(crate) enum Delivery {
 }
 
 /// A new handle, and the node loop's ends of its channels.
-pub(super) struct NodeChannels<M: Hosted> {
+pub(super) struct NodeChannels<M: RuntimeMachine> {
     pub(super) handle: NodeHandle<M>,
     pub(super) inbox: NodeLoopInbox<M>,
     pub(super) publish: NodeStatePublishers<M>,
 }
 
-impl<M: Hosted> NodeHandle<M> {
+impl<M: RuntimeMachine> NodeHandle<M> {
     /// Creates the handle, together with the channel ends on which the node loop receives inputs
     /// and publishes its state. Each queue of messages or client requests holds up to `capacity`
     /// inputs.
@@ -324,12 +327,17 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Whether the applied log lists `peer` as a member. The replica ignores the requests of other
     /// nodes, and so must whatever answers a peer without it.
-    pub(crate) fn is_listed(&self, peer: Id) -> bool {
+    pub fn is_listed(&self, peer: Id) -> bool {
         self.common.borrow().settings.as_ref().is_some_and(|settings| settings.configurations.lists(peer))
     }
 
-    /// Subscribes to the [`Hosted::permissions`] of the applied state. The value is `None` until
-    /// the replica has started.
+    /// Returns the measured round-trip time to `peer`.
+    pub fn round_trip(&self, peer: Id) -> Duration {
+        self.links.round_trip(peer)
+    }
+
+    /// Subscribes to the [`RuntimeMachine::permissions`] of the applied state. The value is `None`
+    /// until the replica has started.
     ///
     /// A change is published before any later answer is sent. So if the receiver sees no change
     /// between the start of a request and its answer, the answer comes from a state with these

@@ -8,7 +8,7 @@
 //!
 //! A new member begins with a snapshot, so the node also requests one if it has none to send.
 
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::storage::INCREMENTAL_SNAPSHOT_BYTES_MIN;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::configuration::Role;
@@ -61,7 +61,12 @@ pub(super) struct LogSizeSnapshotTrigger {
 
 impl LogSizeSnapshotTrigger {
     /// Whether the replica should take a snapshot now.
-    pub(super) fn check_snapshot_due<M: Hosted>(&mut self, state: &State<M>, options: &Options, now: Instant) -> bool {
+    pub(super) fn check_snapshot_due<M: RuntimeMachine>(
+        &mut self,
+        state: &State<M>,
+        options: &Options,
+        now: Instant,
+    ) -> bool {
         let snapshot = &state.durable.snapshot;
         let applied = &state.executor;
         // Count from the start again after a new snapshot, or if the applied slot has moved back.
@@ -103,7 +108,7 @@ impl LogSizeSnapshotTrigger {
 
     /// Whether `message` asks for a first snapshot, which is known to fail. The replica would
     /// examine the whole state again for each such request, and so have no time for anything else.
-    pub(super) fn is_futile_fetch<M: Hosted>(&self, state: &State<M>, src: Id, message: &MessageOf<M>) -> bool {
+    pub(super) fn is_futile_fetch<M: RuntimeMachine>(&self, state: &State<M>, src: Id, message: &MessageOf<M>) -> bool {
         self.snapshot_failure.is_some()
             && matches!(message, Message::Fetch { from: 0, .. })
             && has_learner_but_no_snapshot(state)
@@ -120,7 +125,7 @@ impl LogSizeSnapshotTrigger {
 }
 
 /// A snapshot from before the cluster had settings is of no use to a new member.
-fn has_learner_but_no_snapshot<M: Hosted>(state: &State<M>) -> bool {
+fn has_learner_but_no_snapshot<M: RuntimeMachine>(state: &State<M>) -> bool {
     let snapshot = &state.durable.snapshot;
     let has_learner = |settings: &Settings| settings.latest().members.values().any(|role| *role == Role::Learner);
     (snapshot.applied == 0 || snapshot.settings.is_none())

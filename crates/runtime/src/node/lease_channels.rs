@@ -33,7 +33,7 @@ struct PeerQueue {
 
 impl LeaseChannels {
     /// Sets the function that handles arriving messages. Without one, they are dropped.
-    pub(crate) fn set_handler(&self, handler: Option<LeaseMessageHandler>) {
+    pub fn set_handler(&self, handler: Option<LeaseMessageHandler>) {
         *self.handler.lock() = handler;
     }
 
@@ -46,7 +46,7 @@ impl LeaseChannels {
 
     /// Queues an encoded message. Returns false if it is dropped, because `peer` is not connected
     /// or does not read.
-    pub(crate) fn send(&self, peer: Id, frame: Bytes) -> bool {
+    pub fn send(&self, peer: Id, frame: Bytes) -> bool {
         let queues = self.queues.lock();
         let Some(queue) = queues.get(&peer).filter(|_| frame.len() <= LEASE_MESSAGE_BYTES_MAX) else { return false };
         let bytes = (frame.len() + QUEUED_FRAME_OVERHEAD_BYTES) as u32;

@@ -5,7 +5,7 @@
 //! snapshot for it to catch up from.
 
 use crate::MessageOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
 use crate::memory::{INSUFFICIENT_MEMORY_MESSAGE, MemoryHeadroom, REQUEST_COPIES_IN_MEMORY};
 use crate::telemetry::log_throttle;
@@ -34,7 +34,7 @@ struct MemoryShortage {
     is_for_chunk: bool,
 }
 
-fn writes_any_value<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
+fn writes_any_value<M: RuntimeMachine>(operations: &[Operation<M::Command>]) -> bool {
     operations.iter().any(|it| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::adds_data(it)))
 }
 
@@ -50,7 +50,7 @@ impl MemoryGuard {
     }
 
     /// Whether to pass `message`, which takes `bytes` bytes, to the replica.
-    pub(super) fn should_accept_message<M: Hosted>(
+    pub(super) fn should_accept_message<M: RuntimeMachine>(
         &mut self,
         message: &MessageOf<M>,
         bytes: usize,

@@ -66,3 +66,4 @@ pub use requests::pending_requests::is_priority_request;
 pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 pub use requests::waiter::{QueuedWrite, SlidingDeadline, WaitMode, WriteQueues};
 pub(crate) use run::{NodeIo, spawn_node_threads, thread_spawn_error};
+pub use side_frame::LeaseMessage;

@@ -2,14 +2,14 @@
 //! no client would notice.
 
 use crate::host;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::NodeHandle;
 use crate::{MessageOf, StoredOf};
 use paxos_consensus::replica::executor::Executor;
 use stateright::actor::Id;
 
 /// Watches the nodes that run on one simulated machine, one after the other.
-pub trait Observer<M: Hosted>: Send + Sync {
+pub trait Observer<M: RuntimeMachine>: Send + Sync {
     /// The node `id` starts with the state `stored`.
     fn started(&self, id: Id, node: &NodeHandle<M>, stored: &StoredOf<M>);
 
@@ -24,7 +24,7 @@ pub trait Observer<M: Hosted>: Send + Sync {
 }
 
 /// Calls `report` with the observer of the caller's simulated machine, if it has one.
-pub(crate) fn observe<M: Hosted>(report: impl FnOnce(&dyn Observer<M>)) {
+pub(crate) fn observe<M: RuntimeMachine>(report: impl FnOnce(&dyn Observer<M>)) {
     let Some(host) = host::simulated() else { return };
     if let Some(observer) = host.observer().and_then(|it| it.downcast_ref::<Box<dyn Observer<M>>>()) {
         report(&**observer);

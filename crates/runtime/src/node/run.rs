@@ -15,7 +15,7 @@ use super::shared_loop::SharedLoop;
 use crate::StoredOf;
 use crate::errors::Failure;
 use crate::host::{self, Work, now};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::observer::observe;
 use crate::node::thread::Thread;
 use crate::options::Options;
@@ -37,7 +37,7 @@ type LaunchedNode<M, E> = (NodeHandle<M>, Thread<Result<(), E>>);
 
 /// The components through which a node does its I/O: its store, its transport to the peers, and the
 /// optional recorder of its steps.
-pub(crate) struct NodeIo<M: Hosted> {
+pub(crate) struct NodeIo<M: RuntimeMachine> {
     pub(crate) store: Box<dyn Store<M>>,
     /// The durable state that `store` holds, if any.
     pub(crate) stored: Option<StoredOf<M>>,
@@ -49,13 +49,14 @@ pub(crate) struct NodeIo<M: Hosted> {
 /// whether the node may take part in the cluster.
 ///
 /// If `configured` is given, the replica runs with those options, with their byte limits reduced to
-/// fit the memory quota.
-pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
+/// fit the memory quota. `settings_hint` ends the warning about settings that differ in the file.
+pub(crate) fn spawn_node_threads<M: RuntimeMachine, E: From<Failure> + Send + 'static>(
     settings: Settings,
     configured: Option<replica::Options>,
     NodeIo { mut store, stored, peers, trace }: NodeIo<M>,
     admission: watch::Receiver<ParticipationStatus>,
     options: &Options,
+    settings_hint: &'static str,
 ) -> Result<LaunchedNode<M, E>, String> {
     let &Options { memory, pipeline, .. } = options;
     let quota = options.etcd_quota();
@@ -92,7 +93,7 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
         driver.set_etcd_quota(quota);
         let lock = || shared.event_loop.lock().expect("the node loop's mutex should not be poisoned");
         let channels = LoopChannels { inbox, publish, signals: shared.signals.clone(), jobs, completions };
-        *lock() = Some(EventLoop::new(driver, router, &settings, configured, channels));
+        *lock() = Some(EventLoop::new(driver, router, &settings, configured, settings_hint, channels));
         let ended = loop {
             let next = lock().as_mut().map_or(Ok(None), EventLoop::run);
             let Ok(Some(at)) = next else { break next.map(drop) };
@@ -112,7 +113,7 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
 }
 
 /// Runs the disk thread: carries out each job on `store`, until the node loop has ended.
-async fn run_disk_thread<M: Hosted>(
+async fn run_disk_thread<M: RuntimeMachine>(
     store: &mut dyn Store<M>,
     router: &OutputRouter<M>,
     shared: &SharedLoop<M>,
@@ -176,12 +177,12 @@ pub(crate) fn thread_spawn_error(error: &std::io::Error) -> String {
 }
 
 /// Ends the loop and answers all waiting clients when the actor thread ends, even if it panics.
-struct NodeShutdownGuard<M: Hosted> {
+struct NodeShutdownGuard<M: RuntimeMachine> {
     shared: Arc<SharedLoop<M>>,
     router: Arc<OutputRouter<M>>,
 }
 
-impl<M: Hosted> Drop for NodeShutdownGuard<M> {
+impl<M: RuntimeMachine> Drop for NodeShutdownGuard<M> {
     fn drop(&mut self) {
         *self.shared.event_loop.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.shared.signals.disk.notify();

@@ -8,14 +8,14 @@
 use super::channels::{NodeLoopInput, NodeThreadSignals};
 use super::event_loop::EventLoop;
 use crate::host::now;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 /// The node loop behind a lock, so that any thread can run it, and the signals that wake its
 /// threads.
 #[derive(Default)]
-pub(super) struct SharedLoop<M: Hosted> {
+pub(super) struct SharedLoop<M: RuntimeMachine> {
     /// `None` before the loop starts and after it ends. A panic in any thread that holds the lock
     /// poisons it, and so ends the node.
     pub(super) event_loop: Mutex<Option<EventLoop<M>>>,
@@ -23,13 +23,13 @@ pub(super) struct SharedLoop<M: Hosted> {
 }
 
 /// Exclusive access to the idle node loop, for handling one small input on the calling thread.
-pub(super) struct IdleLoopGuard<'a, M: Hosted> {
+pub(super) struct IdleLoopGuard<'a, M: RuntimeMachine> {
     guard: MutexGuard<'a, Option<EventLoop<M>>>,
     signals: &'a NodeThreadSignals,
     now: Instant,
 }
 
-impl<M: Hosted> SharedLoop<M> {
+impl<M: RuntimeMachine> SharedLoop<M> {
     /// Locks the node's event loop if the loop is idle and no other thread holds its lock. Never
     /// blocks.
     pub(super) fn try_lock_idle(&self) -> Option<IdleLoopGuard<'_, M>> {
@@ -39,7 +39,7 @@ impl<M: Hosted> SharedLoop<M> {
     }
 }
 
-impl<M: Hosted> IdleLoopGuard<'_, M> {
+impl<M: RuntimeMachine> IdleLoopGuard<'_, M> {
     /// Handles `input`, and wakes the actor thread if work remains.
     pub(super) fn handle_input(self, input: NodeLoopInput<M>) {
         let IdleLoopGuard { mut guard, signals, now } = self;

@@ -12,8 +12,9 @@
 //! only to peers that have advertised support for it in their handshake.
 
 use crate::machine::sizes::BYTES_PER_DECODED_ELEMENT;
-use crate::machine::{Hosted, append_encoded};
+use crate::machine::{RuntimeMachine, append_encoded};
 use crate::node::flow::probe::Probe;
+use bytes::Bytes;
 use paxos_consensus::encoding::{self, Bounds};
 use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::ballot::Slot;
@@ -40,7 +41,7 @@ pub(crate) const LEASE_MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// Only the variant `Delegation` depends on the state machine `M`. Code that uses other variants
 /// can leave `M` at its default.
 #[derive(Debug, PartialEq)]
-pub(crate) enum SideFrame<M: Hosted = Kv> {
+pub(crate) enum SideFrame<M: RuntimeMachine = Kv> {
     /// Measures the round trip time and the bandwidth of the link. Sent only to peers whose
     /// handshake has `reads_probes`.
     Probe(Probe),
@@ -56,9 +57,17 @@ pub(crate) enum SideFrame<M: Hosted = Kv> {
 /// The messages of [`paxos_store::lease_quorum`]. An answer has the ticket of its question.
 /// Other releases read this type, so variants and fields may only be added at the end.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum LeaseMessage {
+#[expect(missing_docs, reason = "the variants only pair a ticket with a type of the model")]
+pub enum LeaseMessage {
     Question { ticket: Ticket, question: Question },
     Answer { ticket: Ticket, answer: VoterAnswer },
+}
+
+impl LeaseMessage {
+    /// Returns the body of the message's side frame.
+    pub fn encode(&self) -> Bytes {
+        append_encoded(self, vec![LEASE_FRAME_TAG]).into()
+    }
 }
 
 /// A follower's request that the leader renew leases on its behalf, or the leader's answer. Other
@@ -83,7 +92,7 @@ pub(crate) enum DelegationMessage<C, R> {
     },
 }
 
-impl<M: Hosted> SideFrame<M> {
+impl<M: RuntimeMachine> SideFrame<M> {
     /// Returns the body of the frame: the tag, then the payload.
     pub(crate) fn encode(&self) -> Vec<u8> {
         match self {
@@ -93,7 +102,7 @@ impl<M: Hosted> SideFrame<M> {
                 probe.position.iter().fold(append_encoded(log, body), |body, position| append_encoded(position, body))
             }
             SideFrame::Delegation(delegation) => append_encoded(delegation, vec![DELEGATION_FRAME_TAG]),
-            SideFrame::Lease(message) => append_encoded(message, vec![LEASE_FRAME_TAG]),
+            SideFrame::Lease(message) => message.encode().into(),
         }
     }
 
@@ -123,7 +132,7 @@ impl<M: Hosted> SideFrame<M> {
 
 /// Decodes a follower's request to renew leases, or the leader's answer, in bounded memory. Rejects
 /// a request with a command that followers may not hand to the leader in this way.
-fn decode_delegation_message<M: Hosted>(payload: &[u8]) -> Option<DelegationMessage<M::Command, M::Reply>> {
+fn decode_delegation_message<M: RuntimeMachine>(payload: &[u8]) -> Option<DelegationMessage<M::Command, M::Reply>> {
     let bounds = Bounds {
         elements: DELEGATION_MESSAGE_BYTES_MAX,
         element_bytes: BYTES_PER_DECODED_ELEMENT,

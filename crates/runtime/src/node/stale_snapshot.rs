@@ -4,7 +4,7 @@
 //! values. A busy node soon takes its next regular snapshot, which frees them. An idle node would
 //! never reach the slot of that snapshot, so it takes a snapshot early.
 
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use paxos_consensus::replica::State;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::operation::entry_bytes;
@@ -35,7 +35,7 @@ impl StaleSnapshotDetector {
     }
 
     /// Whether the replica should take a snapshot now.
-    pub(super) fn check_snapshot_due<M: Hosted>(&mut self, state: &State<M>, now: Instant) -> bool {
+    pub(super) fn check_snapshot_due<M: RuntimeMachine>(&mut self, state: &State<M>, now: Instant) -> bool {
         let snapshot = &state.durable.snapshot;
         let applied = &state.executor;
         // Count from the start again after a new snapshot, or if the applied slot has moved back.

@@ -29,7 +29,7 @@ pub use tls::{TlsMode, TlsOptions};
 pub use transport::Kind;
 
 use crate::TIMEOUT_MS_MAX;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
 use crate::storage::disk::DiskStoreOptions;
 use crate::storage::process_limits::{SmallerStore, largest_mappable_store, store_mib_max};
@@ -347,7 +347,7 @@ impl Options {
     /// Returns the full cluster name, which is sent in handshakes and saved in the store. For a
     /// custom state machine, the machine's name is appended, so that its nodes are never mistaken
     /// for those of the key-value store.
-    pub fn cluster_of<M: Hosted>(&self) -> String {
+    pub fn cluster_of<M: RuntimeMachine>(&self) -> String {
         let usual = || if M::NAME == Kv::NAME { self.cluster.clone() } else { format!("{}/{}", self.cluster, M::NAME) };
         self.full_cluster_name.clone().unwrap_or_else(usual)
     }

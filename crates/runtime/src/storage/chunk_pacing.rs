@@ -8,7 +8,7 @@
 //! and the sender continues from wherever the receiver asks.
 
 use crate::StoredOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::snapshot::Arriving;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// that the sender gives up on the receiver.
 const COLLECTING_TIME: Duration = Duration::from_millis(500);
 
-pub(super) struct ChunkPacer<M: Hosted> {
+pub(super) struct ChunkPacer<M: RuntimeMachine> {
     /// The part of the snapshot that the store has, and when its commit ended. The box keeps the
     /// store `Unpin`.
     saved: Option<(Box<Arriving<M>>, Instant)>,
@@ -25,9 +25,9 @@ pub(super) struct ChunkPacer<M: Hosted> {
     saves_each_chunk: bool,
 }
 
-impl<M: Hosted> ChunkPacer<M> {
+impl<M: RuntimeMachine> ChunkPacer<M> {
     pub(super) fn new() -> Self {
-        ChunkPacer { saved: None, saves_each_chunk: !M::IS_EMBEDDED || M::IS_BUILT_IN }
+        ChunkPacer { saved: None, saves_each_chunk: M::HAS_CLUSTERED_KEYS }
     }
 
     /// Returns `value` without its unsaved chunks, if those can wait.

@@ -17,7 +17,7 @@ use super::scrub::Scrubber;
 use super::space::reserve::free_reserve_and_retry_if_full;
 use super::{DataSpace, OpenError, Store, Usage, journal, migration};
 use crate::host::now;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
 use crate::{Stored, StoredOf};
 use parking_lot::Mutex;
@@ -39,7 +39,7 @@ pub(crate) struct DiskStoreOptions {
 }
 
 /// A store on disk, in its own data directory.
-pub struct DiskStore<M: Hosted = Kv> {
+pub struct DiskStore<M: RuntimeMachine = Kv> {
     storage: Storage<M>,
     files: StoreFiles<M>,
     /// The durable state that the last call of `commit` saved. `None` if that call failed.
@@ -47,7 +47,7 @@ pub struct DiskStore<M: Hosted = Kv> {
     chunks: ChunkPacer<M>,
 }
 
-impl<M: Hosted> DiskStore<M> {
+impl<M: RuntimeMachine> DiskStore<M> {
     /// Opens the store in `path`. Creates it if there is none, and converts an earlier format.
     pub(crate) fn open_with_options(
         path: &Path,
@@ -104,7 +104,7 @@ impl<M: Hosted> DiskStore<M> {
     }
 }
 
-impl<M: Hosted> Store<M> for DiskStore<M> {
+impl<M: RuntimeMachine> Store<M> for DiskStore<M> {
     fn identity(&self) -> Identity {
         self.files.lmdb.identity()
     }
@@ -224,13 +224,13 @@ pub fn peek(path: &Path) -> Result<(Identity, Option<Stored>), OpenError> {
 }
 
 /// Like [`peek`], for any state machine.
-pub fn peek_of<M: Hosted>(path: &Path) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
+pub fn peek_of<M: RuntimeMachine>(path: &Path) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
     peek_with_optional_lock(path, None)
 }
 
 /// Reads the identity and the last committed state of the store in `path`, like [`peek_of`]. If the
 /// caller passes the directory's `lock`, no file is modified, not even LMDB's reader table.
-pub fn peek_with_optional_lock<M: Hosted>(
+pub fn peek_with_optional_lock<M: RuntimeMachine>(
     path: &Path,
     lock: Option<&super::Lock>,
 ) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
@@ -252,7 +252,7 @@ pub fn peek_with_optional_lock<M: Hosted>(
 /// Checks whether a store that failed to load is merely incompatible, not damaged. If all of its
 /// checksums match, the data that `M` cannot decode was written by another state machine or
 /// version, and this function returns an error that says so. Otherwise it returns `None`.
-fn incompatible_store_error<M: Hosted>(path: &Path, why: &str) -> Option<OpenError> {
+fn incompatible_store_error<M: RuntimeMachine>(path: &Path, why: &str) -> Option<OpenError> {
     // Only embedded clusters can have a custom state machine. They are recognised by the slash in
     // their name, which has the form `<cluster>/<state machine>`.
     let cluster = super::identity_in(path).ok().filter(|identity| identity.cluster.contains('/'))?.cluster;
@@ -266,7 +266,7 @@ fn incompatible_store_error<M: Hosted>(path: &Path, why: &str) -> Option<OpenErr
     Some(OpenError::Foreign { path: path.into(), why })
 }
 
-impl<M: Hosted> DiskStore<M> {
+impl<M: RuntimeMachine> DiskStore<M> {
     /// Like [`DiskStore::open_with_options`], with the defaults of a node.
     pub fn open(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
         DiskStore::with_limits(path, cluster, node, bytes_max, Limits::PRODUCTION)
@@ -299,7 +299,7 @@ fn load_error(path: &Path, memory: Gauge, fault: paxos_storage::Fault) -> OpenEr
 }
 
 #[cfg(test)]
-impl<M: Hosted> DiskStore<M> {
+impl<M: RuntimeMachine> DiskStore<M> {
     /// Makes every further write to the journal fail, as if the disk were gone.
     #[allow(clippy::disallowed_types, reason = "this is where files are")]
     fn simulate_disk_failure(&mut self) {

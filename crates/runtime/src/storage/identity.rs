@@ -4,7 +4,7 @@
 //! The identity is written when a store is created, and checked whenever the store is opened.
 
 use super::migration::is_unreleased_format;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::{Stored, StoredOf};
 use paxos_consensus::replica::durable::Durable;
 use serde::{Deserialize, Serialize};
@@ -87,8 +87,8 @@ impl Identity {
 
     /// Returns this identity for a store in which the state machine `M` keeps data up to the
     /// feature level `level`.
-    pub(crate) fn at_level<M: Hosted>(self, level: u32) -> Identity {
-        if M::IS_BUILT_IN && (level..=M::highest_level()).contains(&KEY_VALUE_FORMAT_LEVEL) {
+    pub(crate) fn at_level<M: RuntimeMachine>(self, level: u32) -> Identity {
+        if M::IS_KEY_VALUE_STORE && (level..=M::highest_level()).contains(&KEY_VALUE_FORMAT_LEVEL) {
             Identity { format: KEY_VALUE_FORMAT, level: KEY_VALUE_FORMAT_LEVEL, ..self }
         } else {
             Identity { format: FORMAT, level, ..self }
@@ -102,7 +102,7 @@ impl Identity {
     }
 
     /// Like [`Identity::first_value`], for any state machine.
-    pub(crate) fn initial_durable_state<M: Hosted>(&self) -> StoredOf<M> {
+    pub(crate) fn initial_durable_state<M: RuntimeMachine>(&self) -> StoredOf<M> {
         StoredOf::new(Durable::of_new_store(self.store.0 as u64))
     }
 }

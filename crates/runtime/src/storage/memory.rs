@@ -3,7 +3,7 @@
 use super::identity::Identity;
 use super::{OpenError, SaveError, Store, Usage};
 use crate::StoredOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use parking_lot::Mutex;
 use paxos_consensus::kv::Kv;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Keeps a replica's durable state in memory. All clones of the store share that state, so a caller
 /// can keep a clone and restart a node from it, as from a disk.
 #[derive(Clone, Debug)]
-pub struct MemoryStore<M: Hosted = Kv> {
+pub struct MemoryStore<M: RuntimeMachine = Kv> {
     identity: Identity,
     value: Arc<Mutex<Option<StoredOf<M>>>>,
 }
@@ -23,7 +23,7 @@ impl MemoryStore {
     }
 }
 
-impl<M: Hosted> MemoryStore<M> {
+impl<M: RuntimeMachine> MemoryStore<M> {
     /// Like [`MemoryStore::new`], for any state machine.
     pub fn of_machine(cluster: &str, node: u64) -> Self {
         MemoryStore::with_identity(Identity::new(cluster, node))
@@ -34,7 +34,7 @@ impl<M: Hosted> MemoryStore<M> {
     }
 }
 
-impl<M: Hosted> Store<M> for MemoryStore<M> {
+impl<M: RuntimeMachine> Store<M> for MemoryStore<M> {
     fn identity(&self) -> Identity {
         self.identity.clone()
     }

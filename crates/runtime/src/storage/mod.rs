@@ -39,7 +39,7 @@ mod tests;
 pub mod unused_directory;
 
 use crate::StoredOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 pub use directory::{
     BOOTSTRAP_BACKUP_FILE, BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, Lock, NEW_TOKEN_HASH_FILE, STORE_FILE,
     has_no_earlier_store_files, is_in_use, lock_for_reading, resolve_data_directory,
@@ -69,7 +69,7 @@ use std::path::Path;
 pub const STORE_MIB_MAX: usize = 4 << 20;
 
 /// Stores the durable state of one replica.
-pub trait Store<M: Hosted = Kv>: Send + 'static {
+pub trait Store<M: RuntimeMachine = Kv>: Send + 'static {
     /// The cluster and node that own the store, its disk format, and its disk ID.
     fn identity(&self) -> Identity;
 

@@ -8,7 +8,7 @@ use super::disk::DiskStore;
 use super::journal::JOURNAL_FILE;
 use super::lmdb::file_names::DATA_FILE;
 use super::location::nearest_existing_ancestor;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use std::fs::{self, Permissions};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,7 @@ impl UnusedDirectory {
     /// Removes what was created since [`UnusedDirectory::record`]. `store` is the new store, or
     /// `None` if it could not be opened. The file `last`, if any, is removed last: after a crash it
     /// shows what the remaining files are.
-    pub fn restore<M: Hosted>(self, store: Option<DiskStore<M>>, last: Option<&str>) -> io::Result<()> {
+    pub fn restore<M: RuntimeMachine>(self, store: Option<DiskStore<M>>, last: Option<&str>) -> io::Result<()> {
         let UnusedDirectory { path, missing, files, permissions } = self;
         // An open store holds the directory's lock. Without it, the files may be another process's.
         if store.is_none() && (is_in_use(&path) || path.join(DATA_FILE).exists()) {

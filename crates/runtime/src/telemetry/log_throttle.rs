@@ -155,8 +155,8 @@ pub const DROP_REASONS: &[(&str, &str)] = &[
 ];
 
 /// Counts a dropped message or connection in the metrics. `reason` becomes a metrics label, so keep
-/// the set of reasons small, and list each one in [`DROP_REASONS`].
-pub(crate) fn count_dropped(reason: &'static str) {
+/// the set of reasons small, and list each one in `DROP_REASONS`.
+pub fn count_dropped(reason: &'static str) {
     metrics::counter!("paxos_dropped_total", group::labels_with_group(&[("reason", &reason)])).increment(1);
 }
 

@@ -25,8 +25,11 @@ pub mod tcp;
 pub mod udp;
 
 pub use crate::identity::address_book::AddressBook;
+pub use crate::identity::advice::{Advice, Remedy};
+pub use crate::identity::explanation::describe_fence_cause;
 pub use crate::identity::peer_disk_ids;
 pub use crate::identity::predecessors;
+pub use crate::identity::refused_stores::RefusalReason;
 pub(crate) use crate::identity::roster::OwnNodeProperties;
 pub use crate::options::Kind;
 pub use crate::wire::codec;

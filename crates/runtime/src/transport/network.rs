@@ -3,7 +3,7 @@
 use super::peers::peer_queue::PeerQueues;
 use super::udp;
 use crate::MessageOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::machine::append_encoded;
 use crate::node::AddressedMessages;
 use crate::node::LeaseChannels;
@@ -21,21 +21,21 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 /// The queues to all peers, for both transports.
-pub struct Network<M: Hosted = Kv> {
+pub struct Network<M: RuntimeMachine = Kv> {
     kind: Kind,
     tcp: PeerQueues,
     udp: PeerQueues,
     machine: PhantomData<fn(M)>,
 }
 
-impl<M: Hosted> Network<M> {
+impl<M: RuntimeMachine> Network<M> {
     /// Creates a network that sends by the transport `kind`.
     pub fn new(kind: Kind, tcp: PeerQueues, udp: PeerQueues) -> Self {
         Network { kind, tcp, udp, machine: PhantomData }
     }
 }
 
-impl<M: Hosted> Peers<M> for Network<M> {
+impl<M: RuntimeMachine> Peers<M> for Network<M> {
     fn send(&self, dst: Id, message: MessageOf<M>) {
         self.send_all(vec![(vec![dst], message)]);
     }
@@ -69,7 +69,7 @@ impl<M: Hosted> Peers<M> for Network<M> {
     }
 }
 
-impl<M: Hosted> Network<M> {
+impl<M: RuntimeMachine> Network<M> {
     fn encode_and_enqueue(
         &self,
         messages: impl IntoIterator<Item = (impl IntoIterator<Item = Id>, MessageOf<M>)>,

@@ -16,7 +16,7 @@ use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::{BadHandshake, Handshake};
 use crate::identity::peer_disk_ids::{PeerDiskIds, node_id_from_number};
 use crate::identity::verification::HandshakeRefusal;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
 use crate::node::side_frame::SideFrame;
 use crate::node::{Delivery, NodeHandle};
@@ -312,7 +312,7 @@ impl Drop for IncomingConnections {
 }
 
 /// The state that the tasks of all incoming connections share.
-struct ListenerState<M: Hosted> {
+struct ListenerState<M: RuntimeMachine> {
     book: Arc<AddressBook>,
     peer_disk_ids: Arc<PeerDiskIds>,
     node: NodeHandle<M>,
@@ -320,7 +320,7 @@ struct ListenerState<M: Hosted> {
 }
 
 /// Accepts connections from peers until the task is aborted.
-pub async fn listen<M: Hosted>(
+pub async fn listen<M: RuntimeMachine>(
     listeners: impl Into<Listeners>,
     book: Arc<AddressBook>,
     peer_disk_ids: Arc<PeerDiskIds>,
@@ -377,7 +377,7 @@ pub async fn listen<M: Hosted>(
 /// Receives the messages of one connection until it ends. Returns the reason if the handshake
 /// fails, or if this node rejects the peer or one of its frames. Returns `None` if the connection
 /// ends otherwise, for example because the peer closes it or has restarted.
-async fn serve_incoming_connection<M: Hosted>(
+async fn serve_incoming_connection<M: RuntimeMachine>(
     stream: Stream,
     from: SocketAddr,
     number: u64,
@@ -441,7 +441,7 @@ async fn serve_incoming_connection<M: Hosted>(
 /// - `Some(Ok(reason))` if a frame or the peer's certificate is invalid;
 /// - `Some(Err(refusal))` if this node no longer accepts the peer;
 /// - `None` if the connection has closed.
-async fn receive_frames<M: Hosted>(
+async fn receive_frames<M: RuntimeMachine>(
     stream: MaybeTlsReadHalf,
     presented: Option<PresentedChain>,
     handshake: &Handshake,

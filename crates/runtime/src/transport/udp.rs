@@ -8,7 +8,7 @@ use crate::host::{self, DatagramSocket};
 use crate::identity::address_book::AddressBook;
 use crate::identity::peer_disk_ids::PeerDiskIds;
 use crate::identity::verification::HandshakeRefusal;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
 use crate::node::{Delivery, NodeHandle};
 use crate::telemetry::group;
@@ -113,7 +113,7 @@ async fn run_peer_sender(address: String, mut queue: PeerQueueReceiver, hello: H
 }
 
 /// Receives datagrams until the task is aborted.
-pub async fn listen<M: Hosted>(
+pub async fn listen<M: RuntimeMachine>(
     socket: Arc<UdpSocket>,
     book: Arc<AddressBook>,
     peer_disk_ids: Arc<PeerDiskIds>,
@@ -123,7 +123,7 @@ pub async fn listen<M: Hosted>(
 }
 
 /// Like [`listen`], also on a simulated host.
-pub(crate) async fn receive_datagrams<M: Hosted>(
+pub(crate) async fn receive_datagrams<M: RuntimeMachine>(
     socket: DatagramSocket,
     book: Arc<AddressBook>,
     peer_disk_ids: Arc<PeerDiskIds>,
@@ -154,7 +154,7 @@ fn lazy_drop_reason(label: &'static str, why: &str) -> impl FnOnce() -> DropReas
 }
 
 /// Checks a datagram, and passes its message to the node loop.
-fn deliver_datagram<M: Hosted>(
+fn deliver_datagram<M: RuntimeMachine>(
     datagram: &[u8],
     book: &AddressBook,
     peer_disk_ids: &PeerDiskIds,

@@ -6,7 +6,7 @@
 
 use super::rejection::Rejection;
 use crate::MessageOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use parking_lot::Mutex;
 use paxos_consensus::encoding::DigestKind;
 use paxos_consensus::replica::message::Message;
@@ -56,13 +56,13 @@ pub(crate) struct PeerCapabilities {
     pub(crate) snapshot_every_max: Option<u64>,
 }
 
-pub(crate) fn state_digest_kind<M: Hosted>() -> DigestKind {
+pub(crate) fn state_digest_kind<M: RuntimeMachine>() -> DigestKind {
     DigestKind { form: M::ENCODING_FORMAT, version: M::VERSION }
 }
 
 /// Whether `message` is part of a state comparison with a peer that computes digests differently.
 /// Such digests differ even for equal states.
-pub(crate) fn has_incomparable_digests<M: Hosted>(
+pub(crate) fn has_incomparable_digests<M: RuntimeMachine>(
     message: &MessageOf<M>,
     peer_digest_kind: impl FnOnce() -> DigestKind,
 ) -> bool {

@@ -10,7 +10,7 @@ use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::{BadHandshake, Handshake};
 use crate::identity::identity_files::IdentityFiles;
 use crate::identity::peer_disk_ids::{PeerDiskIds, fence_in, last_configured_peer_address};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::options::{Options, TlsMode, split_host_port};
 use crate::tls::{self, MaybeTlsStream, Tls};
 use crate::wire::codec::{HandshakeHeader, PROTOCOL, Seal};
@@ -27,10 +27,11 @@ use tokio::time::timeout;
 /// to resend two lost SYNs.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 
-impl<M: Hosted> OldStore<M> {
+impl<M: RuntimeMachine> OldStore<M> {
     /// Fails if a recovery from this directory would end a cluster that still runs. `new` has the
-    /// peer addresses of the new cluster. `config` has the certificates for calling peers, and
-    /// `listed` the peer addresses of the initial members, for those that the log has none for.
+    /// peer addresses of the new cluster. `config` has the certificates for calling peers, and the
+    /// name of the cluster in the members' certificates. `listed` has the peer addresses of the
+    /// initial members, for those that the log has none for.
     pub async fn refuse_if_cluster_runs(&self, new: &[&str], listed: &[&str], config: &Options) -> Result<(), String> {
         let cluster = self.old_cluster(listed);
         if cluster.is_drill(new) {
@@ -85,7 +86,11 @@ struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    fn new<M: Hosted>(old: &OldStore<M>, cluster: &'a OldCluster, config: &Options) -> Result<Survey<'a>, String> {
+    fn new<M: RuntimeMachine>(
+        old: &OldStore<M>,
+        cluster: &'a OldCluster,
+        config: &Options,
+    ) -> Result<Survey<'a>, String> {
         let node = old.identity.node;
         // Without its record, the members refuse the survivor, but they still answer.
         let saved = IdentityFiles::new(&old.data).read_identity_file().ok().flatten().unwrap_or_default();
@@ -109,15 +114,11 @@ impl<'a> Survey<'a> {
 
     /// Loads the peer certificates. A failure must not prevent the recovery: the new node cannot
     /// start without them either, and asks the members again when it does.
-    fn open_tls<M: Hosted>(old: &OldStore<M>, cluster: &OldCluster, config: &Options) -> Option<Tls> {
+    fn open_tls<M: RuntimeMachine>(old: &OldStore<M>, cluster: &OldCluster, config: &Options) -> Option<Tls> {
         let for_all = config.tls.clone().map(|files| (files, config.serving.tls.clone()));
         let (files, rules) = config.serving.peer_tls.clone().or(for_all)?;
-        // The members' certificates have the name of the old cluster. The library's name in the
-        // data directory also has the state machine's, which certificates lack.
-        let name = if M::IS_EMBEDDED { &config.cluster } else { &old.identity.cluster };
-        let config = Options { cluster: name.clone(), ..config.clone() };
         let own = cluster.addresses.iter().find(|(node, _)| *node == cluster.survivor).map_or("", |(_, own)| own);
-        tls::open(&config, &files, rules, old.identity.node, own)
+        tls::open(config, &files, rules, old.identity.node, own)
             .inspect_err(|why| tracing::warn!(why, "the old members cannot be asked over TLS whether they still run"))
             .ok()
     }

@@ -3,7 +3,7 @@
 use super::output_router::OutputRouter;
 use crate::StoredOf;
 use crate::errors::Failure;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::observer::observe;
 use crate::storage::{SaveError, Store, Usage};
 use paxos_consensus::node::{self, Completion, DataDirectory, DiskJobEnd, Saved};
@@ -13,7 +13,7 @@ use std::time::Instant;
 
 /// A task for the disk thread.
 #[derive(Debug)]
-pub struct DiskJob<M: Hosted> {
+pub struct DiskJob<M: RuntimeMachine> {
     pub(super) job: node::DiskJob<M>,
     /// The applied state, if the store has asked for it: see [`Store::wants_applied`].
     pub(super) applied: Option<Box<Executor<M>>>,
@@ -21,7 +21,7 @@ pub struct DiskJob<M: Hosted> {
 
 /// The result of a [`DiskJob`].
 #[derive(Debug)]
-pub struct DiskJobCompletion<M: Hosted> {
+pub struct DiskJobCompletion<M: RuntimeMachine> {
     /// After an error, the node must stop.
     pub(crate) result: Result<Completion<M>, Failure>,
     /// The store's message, if a commit has failed for lack of space.
@@ -35,7 +35,7 @@ pub struct DiskJobCompletion<M: Hosted> {
 }
 
 /// A store, as the node sees it.
-struct StoreDirectory<'a, M: Hosted, S: ?Sized> {
+struct StoreDirectory<'a, M: RuntimeMachine, S: ?Sized> {
     store: &'a mut S,
     router: &'a OutputRouter<M>,
     clock: &'a dyn Fn() -> Instant,
@@ -43,7 +43,7 @@ struct StoreDirectory<'a, M: Hosted, S: ?Sized> {
     why_full: Option<String>,
 }
 
-impl<M: Hosted, S: Store<M> + ?Sized> DataDirectory<M> for StoreDirectory<'_, M, S> {
+impl<M: RuntimeMachine, S: Store<M> + ?Sized> DataDirectory<M> for StoreDirectory<'_, M, S> {
     type Failure = Failure;
 
     fn commit(&mut self, value: &StoredOf<M>) -> Result<Saved<M>, Failure> {
@@ -82,7 +82,7 @@ impl<M: Hosted, S: Store<M> + ?Sized> DataDirectory<M> for StoreDirectory<'_, M,
     }
 }
 
-impl<M: Hosted> OutputRouter<M> {
+impl<M: RuntimeMachine> OutputRouter<M> {
     /// Computes the credit with which a node starts from `stored`, the state that `store` holds.
     /// Call this before the driver starts.
     pub fn start_granting<S: Store<M> + ?Sized>(&self, store: &mut S, stored: &StoredOf<M>) {
@@ -94,7 +94,7 @@ impl<M: Hosted> OutputRouter<M> {
     }
 }
 
-impl<M: Hosted> DiskJob<M> {
+impl<M: RuntimeMachine> DiskJob<M> {
     /// Returns the state that this job saves, or `None` if the job is not a commit.
     pub fn saves(&self) -> Option<&StoredOf<M>> {
         self.job.saves()

@@ -2,13 +2,13 @@
 
 use super::ReplicaDriver;
 use crate::MessageOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use paxos_consensus::replica::Timer;
 use paxos_consensus::replica::message::Message;
 use stateright::actor::Id;
 use std::time::Instant;
 
-impl<M: Hosted> ReplicaDriver<M> {
+impl<M: RuntimeMachine> ReplicaDriver<M> {
     /// Whether this node may start an election, and its store has the space for it.
     pub(super) fn can_lead(&self) -> bool {
         !self.node.is_full() && self.node.participation().takes_timer(&Timer::Election, self.state().executor.applied)

@@ -3,7 +3,7 @@
 use super::output_router::OutputRouter;
 use super::space_credit::SpaceCredit;
 use super::timers::Timers;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::{MemoryHeadroom, MemoryPressure};
 use crate::node::flow::{FlowControl, is_leader_without_vote};
 use crate::telemetry::log_throttle::count_and_log_dropped;
@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 /// state. If the state is smaller than this many bytes, this value is the limit instead.
 const RETAINED_LOG_BYTES_MIN: usize = 4 << 20;
 
-pub(super) struct LoopEnvironment<M: Hosted> {
+pub(super) struct LoopEnvironment<M: RuntimeMachine> {
     id: Id,
     /// The time of the current input.
     now: Instant,
@@ -44,7 +44,7 @@ pub(super) struct LoopEnvironment<M: Hosted> {
 }
 
 /// What a step's result is compared with.
-struct RunningStep<M: Hosted> {
+struct RunningStep<M: RuntimeMachine> {
     leader: Option<Ballot>,
     applied: Slot,
     was_leaving: bool,
@@ -53,7 +53,7 @@ struct RunningStep<M: Hosted> {
     traced: Option<InputOf<M>>,
 }
 
-impl<M: Hosted> LoopEnvironment<M> {
+impl<M: RuntimeMachine> LoopEnvironment<M> {
     pub(super) fn new(router: Arc<OutputRouter<M>>, flow: Option<FlowControl<M>>, seed: u64, now: Instant) -> Self {
         let space = *router.lock_space_credit();
         LoopEnvironment {
@@ -149,7 +149,7 @@ impl<M: Hosted> LoopEnvironment<M> {
     }
 }
 
-impl<M: Hosted> Environment<M> for LoopEnvironment<M> {
+impl<M: RuntimeMachine> Environment<M> for LoopEnvironment<M> {
     fn before_start(&mut self, replica: &Replica<M>, stored: &StoredOf<M>) {
         self.timers.clear();
         self.flow.iter_mut().for_each(FlowControl::reset_route);

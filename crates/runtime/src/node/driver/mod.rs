@@ -19,7 +19,7 @@ pub(crate) mod timers;
 
 use super::flow::FlowControl;
 use crate::errors::Failure;
-use crate::machine::{Hosted, RequestConstraints};
+use crate::machine::{RequestConstraints, RuntimeMachine};
 use crate::memory::MemoryPressure;
 use crate::storage::{self, Usage};
 use crate::{MessageOf, StoredOf};
@@ -71,7 +71,7 @@ pub struct Settings {
 /// 2. Deliver other inputs.
 /// 3. Fire the timers that have expired ([`run_timers`](Self::run_timers)).
 /// 4. Fetch the next job for the disk, such as a commit (`next_disk_job`).
-pub struct ReplicaDriver<M: Hosted = Kv> {
+pub struct ReplicaDriver<M: RuntimeMachine = Kv> {
     id: Id,
     node: Node<M>,
     environment: LoopEnvironment<M>,
@@ -84,11 +84,11 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     store_wants_applied: bool,
 }
 
-fn is_learner<M: Hosted>(state: &State<M>, node: Id) -> bool {
+fn is_learner<M: RuntimeMachine>(state: &State<M>, node: Id) -> bool {
     state.executor.settings.as_ref().is_some_and(|it| !it.latest().is_voter(node))
 }
 
-impl<M: Hosted> ReplicaDriver<M> {
+impl<M: RuntimeMachine> ReplicaDriver<M> {
     /// Starts a replica at time `now` from the durable state `stored`. `usage` says how full the
     /// store is. `seed` seeds the random delays of timers.
     pub fn new(
@@ -358,9 +358,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.keepalive.set_is_writing_snapshot(false);
         self.router.keepalive.set_heartbeat_repeat_time_for_commit(Duration::ZERO);
         // A store can ask for the applied state, in order to write a snapshot early. Ignore that
-        // request if the state machine is an embedding application's own: `kept_log.rs` then
-        // decides whether a snapshot is worth its cost.
-        self.store_wants_applied = completion.wants_applied && (M::IS_BUILT_IN || !M::IS_EMBEDDED);
+        // request if snapshots are costly: `kept_log.rs` then decides whether one is worth it.
+        self.store_wants_applied = completion.wants_applied && !M::HAS_COSTLY_SNAPSHOTS;
         self.environment.flow.iter_mut().for_each(|flow| flow.record_commit_end(completion.at));
         self.update_free_space(completion.usage.unwrap_or_else(|| self.router.health_samples.disk_space().0));
         if let Some(why) = completion.why_full {

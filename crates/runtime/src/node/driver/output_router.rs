@@ -3,7 +3,7 @@
 use super::keepalive::KeepaliveState;
 use super::space_credit::SpaceCredit;
 use crate::MessageOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
 use crate::node::LeaseChannels;
 use crate::node::flow::{AddressedMessages, Links, SharedOutboundFilter};
@@ -27,7 +27,7 @@ pub type Envelope<M> = (MessageOf<M>, Option<Report>);
 
 /// Sends messages to other nodes. Sending never blocks: a message that cannot be sent is dropped
 /// and counted.
-pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
+pub trait Peers<M: RuntimeMachine = Kv>: Send + Sync + 'static {
     /// Sends `message` to node `dst`. It may arrive late, or not at all.
     fn send(&self, dst: Id, message: MessageOf<M>);
 
@@ -76,7 +76,7 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
 }
 
 /// Sends the node's messages to peers and clients. The loop and the disk thread share it.
-pub struct OutputRouter<M: Hosted = Kv> {
+pub struct OutputRouter<M: RuntimeMachine = Kv> {
     pub(crate) id: Id,
     pub(crate) peers: Arc<dyn Peers<M>>,
     pub(in crate::node) outbound: SharedOutboundFilter<M>,
@@ -90,7 +90,7 @@ pub struct OutputRouter<M: Hosted = Kv> {
     pub(super) commit_seconds: metrics::Histogram,
 }
 
-impl<M: Hosted> OutputRouter<M> {
+impl<M: RuntimeMachine> OutputRouter<M> {
     /// Creates a router for node `id` that reaches other nodes through `peers`. If `trace` is
     /// given, the node's actions are recorded in it.
     pub fn new(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>) -> Self {

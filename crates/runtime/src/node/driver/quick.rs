@@ -6,7 +6,7 @@
 //! delete. So this module also checks the undecided log entries.
 
 use super::ReplicaDriver;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::{MessageOf, RequestOf};
 use paxos_consensus::replica::Role;
 use paxos_consensus::replica::message::{Act, Entry, Message, Operation, Payload, Request};
@@ -16,18 +16,18 @@ use paxos_consensus::replica::message::{Act, Entry, Message, Operation, Payload,
 /// for the replica's own thread.
 const INLINE_OPERATIONS_MAX: usize = 2;
 
-fn are_quick_operations<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
+fn are_quick_operations<M: RuntimeMachine>(operations: &[Operation<M::Command>]) -> bool {
     let is_quick_to_apply =
         |it: &_| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::is_quick_to_apply(it));
     (1..=INLINE_OPERATIONS_MAX).contains(&operations.len()) && operations.iter().all(is_quick_to_apply)
 }
 
-pub(in crate::node) fn is_quick_request<M: Hosted>(request: &RequestOf<M>) -> bool {
+pub(in crate::node) fn is_quick_request<M: RuntimeMachine>(request: &RequestOf<M>) -> bool {
     let Request::Write { act, .. } = request else { return true };
     matches!(act, Act::Apply(command) if M::is_quick_to_apply(command))
 }
 
-pub(in crate::node) fn is_quick_message<M: Hosted>(message: &MessageOf<M>) -> bool {
+pub(in crate::node) fn is_quick_message<M: RuntimeMachine>(message: &MessageOf<M>) -> bool {
     match message {
         Message::Accept { entry, .. } => are_quick_operations::<M>(entry.operations()),
         Message::Forward { operations, .. } => are_quick_operations::<M>(operations),
@@ -36,7 +36,7 @@ pub(in crate::node) fn is_quick_message<M: Hosted>(message: &MessageOf<M>) -> bo
     }
 }
 
-impl<M: Hosted> ReplicaDriver<M> {
+impl<M: RuntimeMachine> ReplicaDriver<M> {
     /// Returns whether the replica would accept a small input now, and handle it within
     /// microseconds. That is not so if the input could trigger slow work, such as taking a
     /// snapshot, applying a large entry, or working off a backlog.

@@ -1,7 +1,7 @@
 //! Decides when the driver hands a client request to the node, and manages their deadlines.
 
 use super::ReplicaDriver;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::MemoryPressure;
 use crate::node::channels::NumberedRequest;
 use crate::node::flow::UNMEASURED_LINK_BUDGET_BYTES;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 /// The timeout of a settings change that this node proposes by itself, in milliseconds.
 const SETTINGS_CHANGE_TIMEOUT_MS: u32 = 30_000;
 
-impl<M: Hosted> ReplicaDriver<M> {
+impl<M: RuntimeMachine> ReplicaDriver<M> {
     /// Whether the driver accepts another client write now. Reads are always accepted.
     pub fn admits(&self) -> bool {
         self.router.clients().can_admit_write(|admitted| {

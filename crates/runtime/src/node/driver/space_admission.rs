@@ -10,7 +10,7 @@
 
 use super::space_credit::LearnerSpace;
 use super::{ReplicaDriver, is_learner};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::MemoryPressure;
 use crate::storage::space::budget::value_share_bytes;
 use crate::storage::space::reserve::IN_FLIGHT_ENTRY_BYTES_MIN;
@@ -47,7 +47,7 @@ fn in_flight_bytes_max(free_bytes: u64, members: u64) -> u64 {
 /// What the driver remembers in order to admit values.
 pub(super) struct SpaceAdmission {
     pub(super) quota: Option<EtcdQuota>,
-    /// See [`Hosted::free_memory_bytes`].
+    /// See [`RuntimeMachine::free_memory_bytes`].
     free_memory_bytes: u64,
     /// How many bytes of values can be added before a backup exceeds `quota`.
     free_quota_bytes: u64,
@@ -72,7 +72,7 @@ impl Default for SpaceAdmission {
     }
 }
 
-impl<M: Hosted> ReplicaDriver<M> {
+impl<M: RuntimeMachine> ReplicaDriver<M> {
     /// Makes the node refuse values once the keys fill `quota`.
     pub(in crate::node) fn set_etcd_quota(&mut self, quota: Option<EtcdQuota>) {
         self.space_admission.quota = quota;

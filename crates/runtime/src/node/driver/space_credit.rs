@@ -2,7 +2,7 @@
 //! disk space, and which the leader may therefore propose. The rules are in
 //! [`paxos_consensus::replica::free_space`].
 
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
 use crate::memory::MemoryHeadroom;
 use crate::memory::MemoryPressure;
@@ -68,7 +68,7 @@ impl Default for SpaceCredit {
 
 impl SpaceCredit {
     /// Tells `store` how much space to reserve, and reads its free space.
-    pub(crate) fn measure<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S) -> Option<FreeSpace> {
+    pub(crate) fn measure<M: RuntimeMachine, S: Store<M> + ?Sized>(&mut self, store: &mut S) -> Option<FreeSpace> {
         store.expect_entries(self.entry_bytes);
         store.expect_writers(self.writers);
         self.free_space = store.free_space();

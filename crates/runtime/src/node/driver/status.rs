@@ -1,7 +1,7 @@
 //! Reports the replica's state to the rest of the node.
 
 use super::ReplicaDriver;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::Timeouts;
 use crate::node::channels::Status;
 use crate::node::health::leadership::LeaderView;
@@ -9,7 +9,7 @@ use paxos_consensus::identity;
 use paxos_consensus::replica::Role;
 use paxos_consensus::replica::executor::Executor;
 
-impl<M: Hosted> ReplicaDriver<M> {
+impl<M: RuntimeMachine> ReplicaDriver<M> {
     /// Returns the part of the replica's state that is needed to detect a member whose disk was
     /// lost, copied or replaced: see [`paxos_consensus::identity`].
     pub fn view(&self) -> identity::View {

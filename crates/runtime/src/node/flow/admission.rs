@@ -6,7 +6,7 @@
 //! origin, which can still refuse them as not executed.
 
 use super::conditions::{LinkAndDiskConditions, transferable_bytes};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_IN_FLIGHT_MIN, transfer_time};
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::leader::Leader;
@@ -107,7 +107,7 @@ impl WriteCapacity {
     /// Returns the limits for a leader, or `None` if it needs other voters for a quorum and reaches
     /// none. `is_origin` says whether the leader's own clients need a share of the capacity.
     /// `caught_up_peers` lists the peers that are not catching up.
-    pub(super) fn for_leader<M: Hosted>(
+    pub(super) fn for_leader<M: RuntimeMachine>(
         leader: &Leader<M::Command>,
         is_origin: bool,
         caught_up_peers: impl Iterator<Item = Id>,

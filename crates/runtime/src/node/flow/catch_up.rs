@@ -3,7 +3,7 @@
 use super::conditions::{LinkAndDiskConditions, transferable_bytes};
 use super::retry::ResendTimer;
 use crate::MessageOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::machine::sizes;
 use crate::memory::shares;
 use paxos_consensus::replica::ballot::Slot;
@@ -32,7 +32,7 @@ const CHUNKS_PER_WINDOW_MIN: usize = 4;
 const ARRIVALS_PER_WINDOW_INCREASE: usize = 16;
 
 /// A message with log entries or snapshot items that is in flight to a lagging member.
-struct InFlightChunk<M: Hosted> {
+struct InFlightChunk<M: RuntimeMachine> {
     /// The slot after the chunk's last log entry, or the slot of its snapshot. A member that has
     /// decided all earlier slots no longer needs the chunk.
     end: Slot,
@@ -45,7 +45,7 @@ struct InFlightChunk<M: Hosted> {
 /// Tracks the messages with log entries or snapshot data (chunks) that are in flight to one lagging
 /// member.
 #[derive(Default)]
-pub(super) struct CatchUpTransfer<M: Hosted> {
+pub(super) struct CatchUpTransfer<M: RuntimeMachine> {
     in_flight: VecDeque<InFlightChunk<M>>,
     /// The timer that decides when the oldest chunk in flight counts as lost.
     retry: Option<ResendTimer>,
@@ -56,7 +56,7 @@ pub(super) struct CatchUpTransfer<M: Hosted> {
     chunks_since_loss: Option<usize>,
 }
 
-impl<M: Hosted> CatchUpTransfer<M> {
+impl<M: RuntimeMachine> CatchUpTransfer<M> {
     /// Whether the member is still catching up. Such a member will fetch the newest entries anyway,
     /// so sending it new proposals as well would transfer those entries twice.
     pub(super) fn is_catching_up(&self) -> bool {

@@ -6,7 +6,7 @@
 use super::conditions::{LinkAndDiskConditions, TCP_LOSS_RECOVERY_ROUND_TRIPS};
 use super::links::time_since;
 use super::probe::PeerRole;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, transfer_time};
 use paxos_consensus::replica::backoff::ElectionBackoff;
 use paxos_consensus::replica::ballot::Ballot;
@@ -59,7 +59,7 @@ impl ElectionTimer {
     }
 
     /// Returns `base_timeout`, lengthened by the backoff.
-    fn timeout_with_backoff<M: Hosted>(
+    fn timeout_with_backoff<M: RuntimeMachine>(
         &self,
         base_timeout: Duration,
         state: &State<M>,
@@ -85,7 +85,7 @@ impl ElectionTimer {
 
     /// Shrinks the backoff under a stable leader, and returns the longest current election timeout.
     /// Call this on each tick.
-    pub(super) fn tick<M: Hosted>(
+    pub(super) fn tick<M: RuntimeMachine>(
         &mut self,
         state: &State<M>,
         members: &Configuration,
@@ -104,7 +104,7 @@ impl ElectionTimer {
 
     /// Returns how much longer to wait, or `None` if the timer must fire. Call this when the
     /// configured timeout has expired.
-    pub(super) fn time_left<M: Hosted>(
+    pub(super) fn time_left<M: RuntimeMachine>(
         &mut self,
         replica: &Replica<M>,
         state: &State<M>,
@@ -151,7 +151,7 @@ pub(super) fn timeout_without_backoff(members: &Configuration, conditions: &Link
 
 /// Returns when the peers that this node is waiting for (its leader, a candidate, or the acceptors)
 /// last showed activity. Bytes of a message that is still arriving count as activity.
-fn last_awaited_peer_activity<M: Hosted>(
+fn last_awaited_peer_activity<M: RuntimeMachine>(
     state: &State<M>,
     members: &Configuration,
     timeout: Duration,

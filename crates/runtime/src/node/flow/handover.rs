@@ -7,7 +7,7 @@
 use super::FlowControl;
 use super::links::time_since;
 use super::probe::PeerRole;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::health::health_samples::HealthSamples;
 use paxos_consensus::replica::ballot::Ballot;
 use paxos_consensus::replica::{Role, State};
@@ -40,7 +40,7 @@ struct SuccessorRank {
     write_latency: Duration,
 }
 
-impl<M: Hosted> FlowControl<M> {
+impl<M: RuntimeMachine> FlowControl<M> {
     /// Begins to hand the leadership over to `to`. If `to` is `None`, any voter may take over, and
     /// a handover that is already in progress continues.
     pub(in crate::node) fn begin_handover(&mut self, to: Option<Id>, state: &State<M>, now: Instant) {

@@ -31,7 +31,7 @@ use super::health::health_samples::HealthSamples;
 use super::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_IN_FLIGHT_MIN};
 use super::requests::pending_requests::{AdmittedWrites, SharedLinks};
 use crate::MessageOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
 use admission::WriteCapacity;
 use conditions::{IDLE_PROBE_INTERVAL_TICKS, LinkAndDiskConditions, transferable_bytes};
@@ -66,7 +66,7 @@ const RAISED_SESSION_REPLIES_MAX: u64 = 16 * 1024;
 
 /// Adapts a replica's retries, write limits and timeouts to the measured speed of its links and
 /// disk.
-pub(super) struct FlowControl<M: Hosted> {
+pub(super) struct FlowControl<M: RuntimeMachine> {
     links: Arc<Links>,
     conditions: LinkAndDiskConditions,
     outbound: SharedOutboundFilter<M>,
@@ -110,17 +110,17 @@ pub(super) struct FlowControl<M: Hosted> {
 
 /// Returns the cluster setting `replies_max`: how many replies a client session keeps. Returns 0 if
 /// the cluster is at feature level 0, which has no replicated settings.
-fn replies_max<M: Hosted>(state: &State<M>) -> usize {
+fn replies_max<M: RuntimeMachine>(state: &State<M>) -> usize {
     state.executor.settings.as_ref().map_or(0, |settings| settings.latest().replies_max as usize)
 }
 
 /// Whether node `id` still leads, although it is not a voter in the latest configuration.
-pub(super) fn is_leader_without_vote<M: Hosted>(id: Id, state: &State<M>) -> bool {
+pub(super) fn is_leader_without_vote<M: RuntimeMachine>(id: Id, state: &State<M>) -> bool {
     let settings = state.executor.settings.as_ref();
     matches!(state.role, Role::Leading(_)) && settings.is_some_and(|it| !it.latest().is_voter(id))
 }
 
-impl<M: Hosted> FlowControl<M> {
+impl<M: RuntimeMachine> FlowControl<M> {
     pub(super) fn new(
         id: Id,
         options: Options,

@@ -19,7 +19,7 @@ use super::overlap::LONG_LINK_ROUND_TRIP_MIN;
 use super::proposals::ProposalTracker;
 use super::retry::ResendTimer;
 use crate::MessageOf;
-use crate::machine::{Hosted, sizes};
+use crate::machine::{RuntimeMachine, sizes};
 use parking_lot::Mutex;
 use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::inputs::{SendLimits, Window};
@@ -45,7 +45,7 @@ pub type AddressedMessages<M> = SmallVec<(Receivers, MessageOf<M>), 2>;
 /// The flow control state for one peer: which proposals, log or snapshot chunks, and promise are in
 /// flight to it.
 #[derive(Default)]
-struct PeerProgress<M: Hosted> {
+struct PeerProgress<M: RuntimeMachine> {
     replication: ProposalTracker,
     transfer: CatchUpTransfer<M>,
     promise: Option<PromiseResendState>,
@@ -83,7 +83,7 @@ struct PromiseResendState {
     is_due: bool,
 }
 
-impl<M: Hosted> PeerProgress<M> {
+impl<M: RuntimeMachine> PeerProgress<M> {
     fn accepts_proposals(&self) -> bool {
         !self.is_blocked && !self.transfer.is_catching_up()
     }
@@ -102,7 +102,7 @@ struct LastHeartbeat {
 /// Flow control for outgoing messages: tracks what is in flight to each peer, and decides what to
 /// send, hold back or repeat.
 #[derive(Default)]
-pub(crate) struct OutboundMessageFilter<M: Hosted> {
+pub(crate) struct OutboundMessageFilter<M: RuntimeMachine> {
     peers: BTreeMap<Id, PeerProgress<M>>,
     /// The minimum time between two identical acknowledgements of a heartbeat. `None` if flow
     /// control is off: no heartbeat is then held back, and no acknowledgement is dropped.
@@ -133,7 +133,7 @@ pub(crate) struct Measurements<'a> {
     pub(crate) next_hop: Option<Id>,
 }
 
-impl<M: Hosted> OutboundMessageFilter<M> {
+impl<M: RuntimeMachine> OutboundMessageFilter<M> {
     /// Forgets what is in flight. Call this when the replica restarts from its store.
     pub(crate) fn clear_peer_progress(&mut self) {
         self.peers.clear();

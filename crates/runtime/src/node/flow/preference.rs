@@ -4,7 +4,7 @@
 use super::FlowControl;
 use super::conditions::LinkAndDiskConditions;
 use super::probe::{PeerRole, Probe};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use paxos_consensus::replica::ballot::Ballot;
 use paxos_consensus::replica::preference::{GrantedPreVote, PeerLog};
 use paxos_consensus::replica::{Replica, Role, State};
@@ -32,7 +32,7 @@ fn peer_log(peer: Id, conditions: &LinkAndDiskConditions) -> Option<PeerLog> {
     Some(PeerLog { peer, report, is_reachable: conditions.is_peer_reachable(peer) })
 }
 
-impl<M: Hosted> FlowControl<M> {
+impl<M: RuntimeMachine> FlowControl<M> {
     /// Whether to drop the pre-vote that `voter` has granted for `ballot`, because a peer that is
     /// far ahead should win the election.
     pub(in crate::node) fn ignores_pre_vote(

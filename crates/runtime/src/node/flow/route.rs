@@ -5,7 +5,7 @@ use super::conditions::{IDLE_PROBE_INTERVAL_TICKS, LinkAndDiskConditions};
 use super::links::time_since;
 use super::probe::PeerRole;
 use super::retry::ResendTimer;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::Timeouts;
 use crate::node::health::timeouts::transfer_time;
 use paxos_consensus::replica::State;
@@ -69,7 +69,7 @@ pub(super) struct Route {
 
 /// Returns the smallest range that contains the numbers of all requests that were sent but not
 /// answered.
-fn unanswered_request_numbers<M: Hosted>(state: &State<M>) -> Option<Range<u64>> {
+fn unanswered_request_numbers<M: RuntimeMachine>(state: &State<M>) -> Option<Range<u64>> {
     let mut writes = state.gateway.writes.iter().filter(|(_, write)| write.handed_on).map(|(number, _)| *number);
     let mut reads =
         state.gateway.reads.iter().filter(|(_, it)| it.stage != ReadStage::Waiting).map(|(number, _)| *number);
@@ -86,7 +86,7 @@ impl Route {
 
     /// Chooses the peer to which this node sends its requests: the leader, or a peer that relays to
     /// it.
-    pub(super) fn choose_next_hop<M: Hosted>(&mut self, state: &State<M>, conditions: &LinkAndDiskConditions) {
+    pub(super) fn choose_next_hop<M: RuntimeMachine>(&mut self, state: &State<M>, conditions: &LinkAndDiskConditions) {
         if state.following.is_some_and(|leader| leader.node == conditions.id) {
             *self = Route::default();
             return;
@@ -138,7 +138,7 @@ impl Route {
 
     /// Decides which unanswered requests to resend now: those whose numbers are below the result.
     /// `bytes` is the total size of the unanswered writes.
-    pub(super) fn resend_cutoff<M: Hosted>(
+    pub(super) fn resend_cutoff<M: RuntimeMachine>(
         &mut self,
         state: &State<M>,
         conditions: &LinkAndDiskConditions,

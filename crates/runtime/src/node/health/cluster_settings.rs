@@ -36,17 +36,19 @@ pub fn settings_differing_in_file(settings: &Settings, file: &Settings) -> Map<S
 /// It warns again only when the differences change.
 pub(crate) struct SettingsMismatchLogger {
     file: Settings,
+    /// The end of the warning, which says where to read the cluster's settings.
+    hint: &'static str,
     /// The differing settings, with the file's values, as of the last comparison.
     logged: Map<String, Value>,
 }
 
 impl SettingsMismatchLogger {
-    pub(crate) fn new(file: Settings) -> Self {
-        SettingsMismatchLogger { file, logged: Map::new() }
+    pub(crate) fn new(file: Settings, hint: &'static str) -> Self {
+        SettingsMismatchLogger { file, hint, logged: Map::new() }
     }
 
     /// Compares the replicated settings with the file, and logs any new difference.
-    pub(crate) fn log_if_changed(&mut self, common: &Settings, is_embedded: bool) {
+    pub(crate) fn log_if_changed(&mut self, common: &Settings) {
         let differ = settings_differing_in_file(common, &self.file);
         if differ == self.logged {
             return;
@@ -54,7 +56,7 @@ impl SettingsMismatchLogger {
         self.logged.clone_from(&differ);
         if !differ.is_empty() {
             let differ = Value::from(differ);
-            let hint = if is_embedded { "" } else { ": see `kv config get`" };
+            let hint = self.hint;
             tracing::warn!(
                 %differ,
                 "the configuration file has other settings than the cluster; the cluster's values apply{hint}"

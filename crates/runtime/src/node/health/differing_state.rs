@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_types, reason = "this is where a file is")]
 
 use crate::errors::Failure;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::telemetry::log_throttle;
 use crate::util::private_files::NewFile;
 use crate::util::text_file;
@@ -62,9 +62,9 @@ pub(crate) fn check_no_state_differs_marker(directory: &Path) -> Result<(), Fail
 /// the same content. Holds the slot of that comparison, and the key just before the range. It is
 /// cleared when a quorum agrees on the range, or when this node stops leading.
 #[derive(Default)]
-pub(crate) struct StateDisagreement<M: Hosted>(Option<(Slot, Option<SnapshotKeyOf<M>>)>);
+pub(crate) struct StateDisagreement<M: RuntimeMachine>(Option<(Slot, Option<SnapshotKeyOf<M>>)>);
 
-impl<M: Hosted> StateDisagreement<M> {
+impl<M: RuntimeMachine> StateDisagreement<M> {
     /// Records or clears the disagreement, based on the leader's latest comparison of the nodes'
     /// states. Returns the slot at which the states differed, if a disagreement remains.
     pub(crate) fn update_from_comparison(&mut self, state: &State<M>) -> Option<Slot> {

@@ -342,12 +342,12 @@ impl HealthSamples {
     }
 
     /// Sets the `oldest` revision that the operator has asked to keep, if any.
-    pub(crate) fn set_oldest_revision_to_keep(&self, oldest: Option<i64>) {
+    pub fn set_oldest_revision_to_keep(&self, oldest: Option<i64>) {
         self.measured.lock().retention.oldest = oldest;
     }
 
     /// Notes that this node has dropped the history up to `revision` for lack of memory or space.
-    pub(crate) fn record_forced_compaction(&self, revision: i64, lacked_memory: bool) {
+    pub fn record_forced_compaction(&self, revision: i64, lacked_memory: bool) {
         self.measured.lock().retention.record_forced_compaction(EarlyCompaction { revision, lacked_memory }, now());
     }
 

@@ -3,7 +3,7 @@
 
 use super::health_samples::{HealthSamples, RoundTripKind};
 use crate::MessageOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::telemetry::group;
 use metrics::Histogram;
 use parking_lot::Mutex;
@@ -44,7 +44,7 @@ impl RoundTripTracker {
 
     /// Starts a measurement if `message`, which is being sent to `peer`, is a proposal or a
     /// heartbeat.
-    pub(crate) fn record_sent<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
+    pub(crate) fn record_sent<M: RuntimeMachine>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
         let (Message::Accept { ballot, .. } | Message::Heartbeat { ballot, .. }) = *message else { return };
         let mut peers = self.peers.lock();
         let measured = peers.entry(peer).or_default();
@@ -66,7 +66,7 @@ impl RoundTripTracker {
 
     /// Records a round-trip time if `message`, received from `peer`, answers the proposal or
     /// heartbeat that is being timed.
-    pub(crate) fn record_received<M: Hosted>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
+    pub(crate) fn record_received<M: RuntimeMachine>(&self, peer: Id, message: &MessageOf<M>, now: Instant) {
         let (Message::Accepted { ballot, .. } | Message::HeartbeatAck { ballot, .. }) = *message else { return };
         let mut peers = self.peers.lock();
         let Some(measured) = peers.get_mut(&peer) else { return };

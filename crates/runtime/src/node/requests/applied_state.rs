@@ -16,7 +16,7 @@
 //!   restarted from a full store.
 
 use super::pending_requests::Overloaded;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::notifier::Notifier;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::executor::Executor;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::sync::watch;
 
-enum PublishedState<M: Hosted> {
+enum PublishedState<M: RuntimeMachine> {
     /// No state is published. A subscriber must wake the loop to get one.
     Nothing,
     State(Arc<Executor<M>>),
@@ -34,7 +34,7 @@ enum PublishedState<M: Hosted> {
 
 /// The channel through which the node's event loop publishes the applied state to subscribers.
 #[derive(Clone)]
-pub(crate) struct StateChannel<M: Hosted> {
+pub(crate) struct StateChannel<M: RuntimeMachine> {
     published: watch::Sender<PublishedState<M>>,
     /// The highest revision that the loop has applied. It is updated even without subscribers.
     revision: Arc<AtomicI64>,
@@ -43,7 +43,7 @@ pub(crate) struct StateChannel<M: Hosted> {
     wake: Notifier,
 }
 
-impl<M: Hosted> StateChannel<M> {
+impl<M: RuntimeMachine> StateChannel<M> {
     pub(crate) fn revision(&self) -> i64 {
         self.revision.load(Ordering::Acquire)
     }
@@ -56,12 +56,12 @@ impl<M: Hosted> StateChannel<M> {
 }
 
 /// A subscription to the applied state. It slows writes down, so drop it when it is not needed.
-pub struct AppliedStates<M: Hosted> {
+pub struct AppliedStates<M: RuntimeMachine> {
     published: watch::Receiver<PublishedState<M>>,
     wake: Notifier,
 }
 
-impl<M: Hosted> AppliedStates<M> {
+impl<M: RuntimeMachine> AppliedStates<M> {
     /// Returns the current state on the first call. Each later call waits for a change, and returns
     /// the latest state. Fails once the loop has ended. No state is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Arc<Executor<M>>, Overloaded> {
@@ -78,14 +78,14 @@ impl<M: Hosted> AppliedStates<M> {
 
 /// The sending end of the channel through which the event loop publishes the applied state.
 /// Dropping it closes the channel.
-pub(crate) struct StatePublisher<M: Hosted> {
+pub(crate) struct StatePublisher<M: RuntimeMachine> {
     pub(crate) channel: StateChannel<M>,
     /// The first slot that the published state has not applied; `None` if no state is published.
     /// Comparing this slot with the replica's shows whether the published state is current.
     slot: Option<Slot>,
 }
 
-impl<M: Hosted> StatePublisher<M> {
+impl<M: RuntimeMachine> StatePublisher<M> {
     pub(crate) fn new(wake: Notifier) -> Self {
         let channel =
             StateChannel { published: watch::Sender::new(PublishedState::Nothing), revision: Arc::default(), wake };
@@ -115,7 +115,7 @@ impl<M: Hosted> StatePublisher<M> {
     }
 }
 
-impl<M: Hosted> Drop for StatePublisher<M> {
+impl<M: RuntimeMachine> Drop for StatePublisher<M> {
     fn drop(&mut self) {
         self.channel.published.send_replace(PublishedState::Closed);
     }

@@ -5,7 +5,7 @@
 //! answer the read.
 
 use super::pending_requests::{ClientAnswer, Overloaded};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::handle::NodeHandle;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::message::{Outcome, Refusal, Request};
@@ -32,7 +32,7 @@ pub enum BarrierError {
     Interrupted,
 }
 
-impl<M: Hosted> NodeHandle<M> {
+impl<M: RuntimeMachine> NodeHandle<M> {
     /// Starts a read barrier. The future completes once this node has applied everything that a
     /// read with this `consistency` must see, and returns the first unapplied slot at that moment.
     pub fn queue_read_barrier(

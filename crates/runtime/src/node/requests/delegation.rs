@@ -8,7 +8,7 @@
 
 use super::pending_requests::ClientAnswer;
 use crate::host;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::side_frame::{DELEGATION_MESSAGE_BYTES_MAX, DelegationMessage, SideFrame};
 use crate::node::{NodeHandle, Peers};
 use crate::telemetry::log_throttle::count_dropped;
@@ -33,7 +33,7 @@ type PendingForwardedRenewals<R> = ForwardedLeaseRenewals<oneshot::Sender<Option
 
 /// Sends the lease renewals that this node delegates to the leader, and tracks those that await an
 /// outcome.
-pub(crate) struct LeaseRenewalForwarder<M: Hosted> {
+pub(crate) struct LeaseRenewalForwarder<M: RuntimeMachine> {
     /// The connections to the peers. The reference is weak, because a [`NodeHandle`] may outlive
     /// its node, and must not keep the connections open.
     peers: Weak<dyn Peers<M>>,
@@ -44,15 +44,15 @@ pub(crate) struct LeaseRenewalForwarder<M: Hosted> {
 }
 
 /// Removes a pending delegation when its future completes or is dropped.
-struct ForwardedRenewalGuard<'a, M: Hosted>(&'a LeaseRenewalForwarder<M>, Ticket);
+struct ForwardedRenewalGuard<'a, M: RuntimeMachine>(&'a LeaseRenewalForwarder<M>, Ticket);
 
-impl<M: Hosted> Drop for ForwardedRenewalGuard<'_, M> {
+impl<M: RuntimeMachine> Drop for ForwardedRenewalGuard<'_, M> {
     fn drop(&mut self) {
         self.0.waiting.lock().end(self.1);
     }
 }
 
-impl<M: Hosted> LeaseRenewalForwarder<M> {
+impl<M: RuntimeMachine> LeaseRenewalForwarder<M> {
     pub(crate) fn new(peers: Weak<dyn Peers<M>>) -> Self {
         LeaseRenewalForwarder {
             peers,
@@ -68,7 +68,7 @@ impl<M: Hosted> LeaseRenewalForwarder<M> {
     }
 }
 
-impl<M: Hosted> NodeHandle<M> {
+impl<M: RuntimeMachine> NodeHandle<M> {
     /// Whether this node has applied fewer slots than the leader had when it last answered a
     /// delegated lease renewal.
     pub fn is_behind_leader(&self) -> bool {

@@ -18,7 +18,7 @@
 use super::shedding::{Shedding, WriteClass};
 use super::waiter::{WaitMode, WriteQueues};
 use crate::RequestOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::machine::sizes::{self, RequestSize};
 use crate::memory::Gauge;
 use crate::memory::shares;
@@ -73,7 +73,7 @@ fn overload_weight(bytes: usize) -> usize {
 
 /// Returns whether `request` bypasses the queue of ordinary writes, so that it is served even under
 /// overload. This applies to small reads, lease renewals and administrative operations.
-pub fn is_priority_request<M: Hosted>(request: &RequestOf<M>) -> bool {
+pub fn is_priority_request<M: RuntimeMachine>(request: &RequestOf<M>) -> bool {
     let is_ordinary = matches!(request, Request::Write { act: Act::Apply(command), .. } if !M::is_urgent(command));
     !is_ordinary && sizes::request_memory_bytes::<M>(request) <= PRIORITY_REQUEST_BYTES_MAX
 }
@@ -107,7 +107,7 @@ pub(crate) struct SharedLinks {
 
 /// A request that has not been answered yet.
 #[derive(Debug)]
-struct PendingRequest<M: Hosted> {
+struct PendingRequest<M: RuntimeMachine> {
     client: oneshot::Sender<ClientAnswer<M>>,
     deadline: Instant,
     /// When an ordinary write began to wait in the queues. `None` for an urgent request, such as a
@@ -132,12 +132,12 @@ struct OverdueWrite {
 
 /// The requests that are not answered yet, by their numbers.
 #[derive(Debug)]
-pub struct PendingRequests<M: Hosted = Kv> {
+pub struct PendingRequests<M: RuntimeMachine = Kv> {
     table: Mutex<RequestTable<M>>,
     memory: Gauge,
 }
 
-impl<M: Hosted> Default for PendingRequests<M> {
+impl<M: RuntimeMachine> Default for PendingRequests<M> {
     fn default() -> Self {
         PendingRequests::new(Gauge::default())
     }
@@ -152,7 +152,7 @@ struct LargestWrite {
 }
 
 #[derive(Debug, Default)]
-struct RequestTable<M: Hosted> {
+struct RequestTable<M: RuntimeMachine> {
     /// The number of the latest request.
     latest_number: u64,
     waiting: BTreeMap<u64, PendingRequest<M>>,
@@ -200,7 +200,7 @@ struct RequestTable<M: Hosted> {
     closed: bool,
 }
 
-impl<M: Hosted> PendingRequest<M> {
+impl<M: RuntimeMachine> PendingRequest<M> {
     /// Returns the time at which the request times out if the replica has not answered it.
     fn times_out_at(&self) -> Instant {
         if self.admitted_at.is_some() { self.deadline + REPLICA_ANSWER_GRACE_PERIOD } else { self.deadline }
@@ -229,7 +229,7 @@ impl<M: Hosted> PendingRequest<M> {
     }
 }
 
-impl<M: Hosted> RequestTable<M> {
+impl<M: RuntimeMachine> RequestTable<M> {
     fn add_refusals_to_overload_count(&mut self, count: usize) {
         // Cap the overload counter. Each write that is passed to the replica lowers the counter,
         // and writes are passed on in bursts. The cap is high enough that a single burst does not
@@ -400,7 +400,7 @@ impl<M: Hosted> RequestTable<M> {
     }
 }
 
-impl<M: Hosted> PendingRequests<M> {
+impl<M: RuntimeMachine> PendingRequests<M> {
     pub(crate) fn new(memory: Gauge) -> Self {
         PendingRequests { table: Mutex::default(), memory }
     }

@@ -5,7 +5,7 @@
 
 use super::gradual;
 use crate::StoredOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::schema::highest_feature_level_of_entries;
 use crate::storage::space::full_disk::is_disk_full_error;
@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 const STORE_TO_JOURNAL_SIZE_RATIO: u64 = 32;
 
 /// The open journal and LMDB database of one store.
-pub(crate) struct StoreFiles<M: Hosted> {
+pub(crate) struct StoreFiles<M: RuntimeMachine> {
     pub(crate) path: PathBuf,
     pub(crate) lmdb: LmdbStore<M>,
     pub(crate) journal: File,
@@ -48,7 +48,7 @@ pub(crate) struct StoreFiles<M: Hosted> {
     pub(crate) lacks_space_for_checkpoints: bool,
 }
 
-impl<M: Hosted> StoreFiles<M> {
+impl<M: RuntimeMachine> StoreFiles<M> {
     pub(crate) fn open(path: &Path, lmdb: LmdbStore<M>) -> Result<Self, OpenError> {
         Ok(StoreFiles {
             path: path.into(),
@@ -100,7 +100,7 @@ impl<M: Hosted> StoreFiles<M> {
     }
 }
 
-impl<M: Hosted> Disk<M> for StoreFiles<M> {
+impl<M: RuntimeMachine> Disk<M> for StoreFiles<M> {
     fn read(&mut self) -> Result<Vec<u8>, Fault> {
         // Reopen the file: after a failed sync, the old descriptor may report the error again.
         self.journal = journal::open(&self.path).map_err(OpenError::into_fault)?;

@@ -1,6 +1,6 @@
 //! Decides whether a snapshot is too large for one LMDB transaction, and must be written in parts.
 
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::operation::entry_bytes;
 
@@ -22,7 +22,7 @@ const LARGE_OPERATION_THRESHOLD_DIVISOR: u64 = 1024;
 /// `stored`. Returns how many bytes of log entries each part applies, or `None` to write the
 /// snapshot at once. See [`paxos_storage::Disk::gradual_step`]. Outside tests, `bytes_min`
 /// is [`INCREMENTAL_SNAPSHOT_BYTES_MIN`].
-pub(crate) fn log_bytes_per_snapshot_part<M: Hosted>(
+pub(crate) fn log_bytes_per_snapshot_part<M: RuntimeMachine>(
     stored: &Durable<M>,
     value: &Durable<M>,
     bytes_min: u64,

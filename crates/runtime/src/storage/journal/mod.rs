@@ -11,7 +11,7 @@ use super::OpenError;
 use super::identity::{Identity, StoreId};
 use super::migration::convert_journal_in_memory;
 use crate::StoredOf;
-use crate::machine::{Hosted, append_encoded, decode_exact};
+use crate::machine::{RuntimeMachine, append_encoded, decode_exact};
 use crate::util::private_files;
 use paxos_consensus::replica::operation::entry_bytes;
 use paxos_storage::delta::Delta;
@@ -40,7 +40,7 @@ pub(super) fn sector_codec_for_store(store: StoreId) -> SectorCodec {
 }
 
 /// Encodes `delta` as a journal record.
-pub fn encode<M: Hosted>(delta: &Delta<M>) -> Vec<u8> {
+pub fn encode<M: RuntimeMachine>(delta: &Delta<M>) -> Vec<u8> {
     append_encoded(
         delta,
         Vec::with_capacity(RECORD_OVERHEAD_BYTES + delta.entries().map(entry_bytes::<M>).sum::<usize>()),
@@ -48,7 +48,7 @@ pub fn encode<M: Hosted>(delta: &Delta<M>) -> Vec<u8> {
 }
 
 /// Decodes a journal record. An error says what is wrong with the record.
-pub fn decode<M: Hosted>(record: &[u8]) -> Result<Delta<M>, String> {
+pub fn decode<M: RuntimeMachine>(record: &[u8]) -> Result<Delta<M>, String> {
     decode_exact(record)
 }
 
@@ -124,7 +124,7 @@ pub(super) fn read_records(
 }
 
 /// Applies the journal's `records` to `stored`, the durable state that was read from LMDB.
-pub(super) fn replay<M: Hosted>(
+pub(super) fn replay<M: RuntimeMachine>(
     path: &Path,
     stored: Option<StoredOf<M>>,
     records: &[Vec<u8>],

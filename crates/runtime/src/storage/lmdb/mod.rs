@@ -32,7 +32,7 @@ use super::space::budget::{SnapshotSummary, SpaceBudget, SpaceShortage};
 use super::space::reserve::{SMALL_COMMIT_BYTES, free_reserve_and_retry_if_full};
 use super::{OpenError, SpaceClass};
 use crate::StoredOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
 use checkpoint::Checkpoint;
 use create::create;
@@ -84,7 +84,7 @@ struct FailureCleanupOutcome {
 }
 
 /// The LMDB database of a node's store, open for writing.
-pub(super) struct LmdbStore<M: Hosted = Kv> {
+pub(super) struct LmdbStore<M: RuntimeMachine = Kv> {
     pub(super) memory: Gauge,
     path: PathBuf,
     identity: Identity,
@@ -116,7 +116,7 @@ pub(super) struct LmdbStore<M: Hosted = Kv> {
 /// The result of a checkpoint. An error includes the durable state that LMDB still holds.
 type CheckpointResult<M> = Result<CommittedState<M>, (TransactionFailure, StoredOf<M>)>;
 
-impl<M: Hosted> LmdbStore<M> {
+impl<M: RuntimeMachine> LmdbStore<M> {
     /// Opens the store of node `node` of `cluster` in the directory `path`. Creates it if there is
     /// none. `bytes_max` is the store's size limit in bytes. A store of an earlier format must be
     /// converted before its first commit.
@@ -149,7 +149,7 @@ impl<M: Hosted> LmdbStore<M> {
             journal_start,
             writer,
             snapshot_uses_second_pair: false,
-            budget: SpaceBudget::new(path, used, bytes_max as u64, M::IS_EMBEDDED),
+            budget: SpaceBudget::new(path, used, bytes_max as u64, M::HAS_COSTLY_SNAPSHOTS),
             _lock: lock,
         })
     }
@@ -559,7 +559,7 @@ impl Environment {
 }
 
 /// Verifies the store in `path`, which belongs to node `node` of `cluster`, and opens it.
-fn verify_and_open_environment<M: Hosted>(
+fn verify_and_open_environment<M: RuntimeMachine>(
     path: &Path,
     cluster: &str,
     node: u64,

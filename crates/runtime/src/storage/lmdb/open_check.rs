@@ -10,7 +10,7 @@ use super::schema::{
     self, IDENTITY_KEY, JOURNAL_START_KEY, LEVEL_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY,
 };
 use super::verify::{self, CommitSummary, LastCommits, UnnumberedCommit};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::storage::OpenError;
 use crate::storage::identity::{FORMAT, Identity, is_known_disk_format};
 use crate::storage::migration::{is_unreleased_format, level_of_format};
@@ -204,7 +204,7 @@ impl Identity {
 
     /// Fails if the store's format is unknown, or if the state machine `M` does not support its
     /// feature level.
-    pub(crate) fn check_format_supported<M: Hosted>(&self, path: &Path) -> Result<(), OpenError> {
+    pub(crate) fn check_format_supported<M: RuntimeMachine>(&self, path: &Path) -> Result<(), OpenError> {
         self.check_format_is_known(path)?;
         if self.level > M::highest_level() {
             return Err(OpenError::HigherLevel { path: path.into(), found: self.level, supported: M::highest_level() });

@@ -7,7 +7,7 @@ use super::map::{
 use super::open_check::{decode_identity, find_unnumbered_commit, verify_despite_concurrent_writer};
 use super::schema::{self, IDENTITY_KEY, LEVEL_KEY, Tables};
 use crate::StoredOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::storage::OpenError;
 use crate::storage::directory::{Lock, is_in_use};
 use crate::storage::identity::Identity;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// The contents of a store as [`peek_store`] has read them, possibly while a node was using the
 /// store.
-pub(crate) struct PeekedStore<M: Hosted, T> {
+pub(crate) struct PeekedStore<M: RuntimeMachine, T> {
     pub(crate) identity: Identity,
     /// The durable state as of the last LMDB transaction.
     pub(crate) stored: Option<StoredOf<M>>,
@@ -34,7 +34,7 @@ pub(crate) struct PeekedStore<M: Hosted, T> {
 /// arguments are the identity, the start of the records, and whether another process has the store
 /// open for writing. Such a writer may overwrite the journal during the read. So if `read_journal`
 /// fails while there is a writer, this function starts over with the latest transaction.
-pub(crate) fn peek_store<M: Hosted, T>(
+pub(crate) fn peek_store<M: RuntimeMachine, T>(
     path: &Path,
     lock: Option<&Lock>,
     mut read_journal: impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
@@ -68,7 +68,7 @@ pub(crate) fn peek_store<M: Hosted, T>(
 /// Makes one attempt to read the store in `path`. Returns `None` if reading the journal failed
 /// while another process had the store open for writing. That process may have overwritten the
 /// records, so the caller tries again.
-fn try_read_store<M: Hosted, T>(
+fn try_read_store<M: RuntimeMachine, T>(
     path: &Path,
     lock: Option<&Lock>,
     read_journal: &mut impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
@@ -82,7 +82,7 @@ fn try_read_store<M: Hosted, T>(
     read.map_err(unreadable)?.abort().expect("a read should never commit")
 }
 
-fn read_in_transaction<'e, M: Hosted, T>(
+fn read_in_transaction<'e, M: RuntimeMachine, T>(
     path: &Path,
     opener: &TableOpener<'e>,
     txn: &RoTxn<'e, WithoutTls>,

@@ -27,7 +27,7 @@ use super::codec::{decode, encode};
 use super::map::TableOpener;
 use super::split_table::{SplitTable, Table, write_changes};
 use super::state_tables::{SnapshotHeader, SnapshotTables};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::storage::identity::{Identity, KEY_VALUE_FORMAT};
 use crate::storage::journal;
 use heed::{CommitToken, OnCommit, RoTxn, RwTxn, WithoutTls};
@@ -120,7 +120,7 @@ pub(crate) fn read_meta_record<'t, 'e>(
 /// and the headers of its snapshots. They are stored together in one record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
-struct ReplicaMetadata<M: Hosted> {
+struct ReplicaMetadata<M: RuntimeMachine> {
     promised: Ballot,
     promised_at: Slot,
     decided: Slot,
@@ -131,7 +131,7 @@ struct ReplicaMetadata<M: Hosted> {
 /// Describes the snapshots that the two pairs of state tables hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
-struct SnapshotHeaders<M: Hosted> {
+struct SnapshotHeaders<M: RuntimeMachine> {
     /// Whether the replica's own snapshot is stored in the second pair of snapshot tables (`items1`
     /// and `sessions1`).
     #[serde(rename = "in_second")]
@@ -144,7 +144,7 @@ struct SnapshotHeaders<M: Hosted> {
 
 /// The replica's durable state as [`Tables::read_durable_state`] has loaded it, and which tables
 /// hold its snapshot.
-pub(crate) struct LoadedState<M: Hosted> {
+pub(crate) struct LoadedState<M: RuntimeMachine> {
     pub(crate) value: Durable<M>,
     /// Whether the snapshot is stored in the second pair of snapshot tables (`items1` and
     /// `sessions1`).
@@ -266,7 +266,7 @@ impl<'e> Tables<'e> {
         Ok(self.meta.get(txn, REPLICA_METADATA_KEY)?.is_some())
     }
 
-    fn read_metadata_record<M: Hosted>(
+    fn read_metadata_record<M: RuntimeMachine>(
         &self,
         txn: &RoTxn<'_, WithoutTls>,
     ) -> Result<Option<ReplicaMetadata<M>>, String> {
@@ -277,7 +277,7 @@ impl<'e> Tables<'e> {
     }
 
     /// Returns the first slot that is not recorded as decided.
-    pub(crate) fn first_undecided_slot<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Slot, String> {
+    pub(crate) fn first_undecided_slot<M: RuntimeMachine>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Slot, String> {
         Ok(self.read_metadata_record::<M>(txn)?.map_or(0, |marks| marks.decided))
     }
 
@@ -295,7 +295,7 @@ impl<'e> Tables<'e> {
         self.read_settings(txn).map(|settings| settings.own.is_some())
     }
 
-    fn write_settings<M: Hosted>(&self, txn: &mut RwTxn<'_>, value: &Durable<M>) -> heed::Result<()> {
+    fn write_settings<M: RuntimeMachine>(&self, txn: &mut RwTxn<'_>, value: &Durable<M>) -> heed::Result<()> {
         let settings = build_settings_record(value);
         if settings == SettingsRecord::default() {
             return self.meta.delete(txn, SETTINGS_KEY).map(drop);
@@ -313,7 +313,7 @@ impl<'e> Tables<'e> {
 
     /// Reads the committed durable state. Returns `None` if nothing was committed. An error says
     /// what is wrong with the stored data.
-    pub(crate) fn read_durable_state<M: Hosted>(
+    pub(crate) fn read_durable_state<M: RuntimeMachine>(
         &self,
         txn: &RoTxn<'_, WithoutTls>,
         check_memory: DecodeMemoryCheck<'_>,
@@ -364,7 +364,7 @@ impl<'e> Tables<'e> {
     ///
     /// There are two pairs of snapshot tables, and this write may change which pair holds the
     /// replica's snapshot. `uses_second_pair` is true if the second pair holds it before the write.
-    pub(crate) fn write_durable_state<M: Hosted>(
+    pub(crate) fn write_durable_state<M: RuntimeMachine>(
         &self,
         txn: &mut RwTxn<'_>,
         before: &Durable<M>,
@@ -424,7 +424,7 @@ struct SettingsRecord {
     arriving: Option<Arc<Settings>>,
 }
 
-fn build_settings_record<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
+fn build_settings_record<M: RuntimeMachine>(value: &Durable<M>) -> SettingsRecord {
     let arriving = value.arriving.as_ref().and_then(|arriving| arriving.executor.settings.clone());
     SettingsRecord { own: value.snapshot.settings.clone(), arriving }
 }
@@ -433,7 +433,7 @@ fn build_settings_record<M: Hosted>(value: &Durable<M>) -> SettingsRecord {
 /// new log entries, the replica's snapshot, and any snapshot arriving from a peer. A snapshot's
 /// cluster settings normally state its feature level. The snapshot's data is checked too, because a
 /// peer sends the data before the settings.
-pub(crate) fn highest_feature_level_in_commit<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> u32 {
+pub(crate) fn highest_feature_level_in_commit<M: RuntimeMachine>(before: &Durable<M>, value: &Durable<M>) -> u32 {
     let snapshots = [&value.snapshot].into_iter().chain(value.arriving.as_ref().map(|arriving| &arriving.executor));
     let levels = snapshots.map(|snapshot| snapshot.level().max(snapshot.machine.level()));
     let log_level = highest_feature_level_of_entries::<M>(
@@ -444,7 +444,7 @@ pub(crate) fn highest_feature_level_in_commit<M: Hosted>(before: &Durable<M>, va
 
 /// Returns the highest feature level that any of the log `entries` needs, but at most the highest
 /// level that the state machine supports.
-pub(crate) fn highest_feature_level_of_entries<'a, M: Hosted>(
+pub(crate) fn highest_feature_level_of_entries<'a, M: RuntimeMachine>(
     entries: impl Iterator<Item = &'a Entry<M::Command>>,
 ) -> u32 {
     entries.map(entry_level::<M>).max().unwrap_or(0).min(M::highest_level())
@@ -478,7 +478,7 @@ fn active_and_other_tables<'a>(states: &'a [SnapshotTables; 2], uses_second_pair
 ///
 /// - The new snapshot is at least as recent as the received one.
 /// - Fewer items must be changed in the received snapshot than in the old one.
-fn should_build_on_received_snapshot<M: Hosted>(before: &Durable<M>, value: &Durable<M>) -> bool {
+fn should_build_on_received_snapshot<M: RuntimeMachine>(before: &Durable<M>, value: &Durable<M>) -> bool {
     let Some(arrived) = before.arriving.as_ref().map(|arriving| &arriving.executor) else { return false };
     if value.snapshot.applied < arrived.applied {
         return false;

@@ -3,7 +3,7 @@
 //!
 //! | table | key | value |
 //! |---|---|---|
-//! | items | the item's key, from [`Hosted::key`] | the item, from [`Hosted::write_item`] |
+//! | items | the item's key, from [`RuntimeMachine::key`] | the item, from [`RuntimeMachine::write_item`] |
 //! | sessions | slot and position of a session, big-endian | the session |
 //! | sessions | slot, position and sequence number, big-endian | the result of one operation |
 //!
@@ -19,7 +19,7 @@
 use super::codec::DecodeMemoryCheck;
 use super::codec::{decode, encode, encode_into_buffer, verify_and_strip_checksum};
 use super::split_table::{SplitTable, write_changes};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use heed::{CommitToken, OnCommit, RoTxn, RwTxn, WithoutTls};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
@@ -39,7 +39,7 @@ pub(crate) struct SnapshotHeader {
 }
 
 impl SnapshotHeader {
-    pub(crate) fn from_state<M: Hosted>(state: &Executor<M>) -> SnapshotHeader {
+    pub(crate) fn from_state<M: RuntimeMachine>(state: &Executor<M>) -> SnapshotHeader {
         SnapshotHeader { applied: state.applied, floor: state.machine.floor() }
     }
 }
@@ -71,7 +71,7 @@ impl SnapshotTables<'_> {
 
     /// Reads the snapshot that `header` describes. An error says what is wrong with the stored
     /// data.
-    pub(crate) fn read<M: Hosted>(
+    pub(crate) fn read<M: RuntimeMachine>(
         &self,
         txn: &RoTxn<'_, WithoutTls>,
         header: SnapshotHeader,
@@ -118,7 +118,7 @@ impl SnapshotTables<'_> {
 
     /// Writes the differences between `before`, which the tables hold, and `after`. Returns the
     /// number of bytes written.
-    pub(crate) fn write<M: Hosted>(
+    pub(crate) fn write<M: RuntimeMachine>(
         &self,
         txn: &mut RwTxn<'_>,
         before: &Executor<M>,
@@ -148,7 +148,7 @@ impl SnapshotTables<'_> {
         Ok(bytes)
     }
 
-    fn write_session<M: Hosted>(
+    fn write_session<M: RuntimeMachine>(
         &self,
         txn: &mut RwTxn<'_>,
         id: SessionId,
@@ -176,7 +176,7 @@ impl SnapshotTables<'_> {
 
 /// Converts a client session to the record that a snapshot stores for it. The results of the
 /// session's operations are stored as separate records.
-fn session_to_snapshot_item<M: Hosted>(session: &Session<M>) -> SnapshotItemOf<M> {
+fn session_to_snapshot_item<M: RuntimeMachine>(session: &Session<M>) -> SnapshotItemOf<M> {
     let Session { owner, used, acknowledged_below, done: _ } = session;
     SnapshotItem::Session { owner: *owner, used: *used, acknowledged_below: *acknowledged_below }
 }
@@ -201,7 +201,7 @@ fn result_key(OperationId { session, sequence }: OperationId) -> [u8; RESULT_KEY
     key
 }
 
-fn decode_session_table_key<M: Hosted>(key: &[u8]) -> Option<SnapshotKeyOf<M>> {
+fn decode_session_table_key<M: RuntimeMachine>(key: &[u8]) -> Option<SnapshotKeyOf<M>> {
     let (slot, rest) = key.split_first_chunk()?;
     let (position, rest) = rest.split_first_chunk()?;
     let session = SessionId { slot: Slot::from_be_bytes(*slot), position: u32::from_be_bytes(*position) };

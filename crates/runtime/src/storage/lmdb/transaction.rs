@@ -4,7 +4,7 @@ use super::file_names::DATA_FILE;
 use super::map::commit_durably;
 use super::schema::{TableSizes, Tables, TablesWriteSummary};
 use crate::StoredOf;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::storage::SpaceClass;
 use crate::storage::errors::classify_commit_error;
 use crate::storage::identity::Identity;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub(crate) type WriterLock = Arc<Mutex<Option<u64>>>;
 
 /// A transaction that changes the stored durable state from `before` to `value`.
-pub(crate) struct Transaction<M: Hosted> {
+pub(crate) struct Transaction<M: RuntimeMachine> {
     pub(crate) path: PathBuf,
     pub(crate) env: Env<WithoutTls>,
     pub(crate) tables: Tables<'static>,
@@ -51,7 +51,7 @@ pub(crate) enum JournalRetention {
 }
 
 /// What the store holds after a transaction.
-pub(crate) struct CommittedState<M: Hosted> {
+pub(crate) struct CommittedState<M: RuntimeMachine> {
     pub(crate) value: StoredOf<M>,
     pub(crate) uses_second_pair: bool,
     pub(crate) raised_identity: Option<Identity>,
@@ -88,12 +88,12 @@ impl TransactionFailure {
 }
 
 /// The result of writing a transaction, whether it was then committed or aborted.
-struct WrittenTransaction<M: Hosted> {
+struct WrittenTransaction<M: RuntimeMachine> {
     state: CommittedState<M>,
     written_bytes: u64,
 }
 
-impl<M: Hosted> Transaction<M> {
+impl<M: RuntimeMachine> Transaction<M> {
     pub(crate) fn commit(self) -> Result<CommittedState<M>, TransactionFailure> {
         self.write_and_commit_or_abort(true).map(|written| written.state)
     }

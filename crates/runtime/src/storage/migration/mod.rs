@@ -16,7 +16,7 @@ use super::journal::files::StoreFiles;
 use super::journal::sector_codec_for_store;
 use super::space::full_disk::probe_free_space;
 use super::space::reserve::{SMALL_COMMIT_BYTES, free_reserve_and_retry_if_full};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use paxos_storage::migration::{self, OldDisk};
 use paxos_storage::{Fault, Start};
 
@@ -45,8 +45,8 @@ pub(super) fn convert_journal_in_memory(journal: &mut [u8], identity: &Identity,
 }
 
 /// Returns what `identity` is in the format that the state machine `M` writes.
-fn converted<M: Hosted>(identity: Identity) -> Identity {
-    if M::IS_BUILT_IN && !may_have_zeros(identity.format) && identity.format <= KEY_VALUE_FORMAT {
+fn converted<M: RuntimeMachine>(identity: Identity) -> Identity {
+    if M::IS_KEY_VALUE_STORE && !may_have_zeros(identity.format) && identity.format <= KEY_VALUE_FORMAT {
         // This key-value store has the present layout. It keeps its number until its level rises.
         return identity;
     }
@@ -56,7 +56,7 @@ fn converted<M: Hosted>(identity: Identity) -> Identity {
 }
 
 /// Converts the store to the present format, unless it has that format.
-pub(super) fn convert_store<M: Hosted>(files: &mut StoreFiles<M>) -> Result<(), OpenError> {
+pub(super) fn convert_store<M: RuntimeMachine>(files: &mut StoreFiles<M>) -> Result<(), OpenError> {
     let path = files.path.clone();
     let from = files.lmdb.identity().format;
     let to = converted::<M>(files.lmdb.identity()).format;
@@ -84,7 +84,7 @@ pub(super) fn convert_store<M: Hosted>(files: &mut StoreFiles<M>) -> Result<(), 
     Ok(())
 }
 
-impl<M: Hosted> OldDisk<M> for StoreFiles<M> {
+impl<M: RuntimeMachine> OldDisk<M> for StoreFiles<M> {
     fn may_have_zeros(&self) -> bool {
         may_have_zeros(self.lmdb.identity().format)
     }

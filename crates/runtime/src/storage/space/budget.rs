@@ -19,8 +19,8 @@
 //! The history of old revisions and the log are *reclaimable*: the node frees them by itself. So
 //! they never cause a write to be refused. They only delay writes, by lowering the node's
 //! [credit](paxos_consensus::replica::free_space): the bytes of log entries that it promises the leader
-//! to accept. The exception is the log of an embedded node, because such a node retries a refused
-//! write by itself.
+//! to accept. The exception is the log of a machine with costly snapshots, which the node cannot
+//! free at will.
 //!
 //! A disk's *capacity* is the size of the data file plus the free space. It is measured before each
 //! LMDB transaction, which is cheap because most commits go to the journal.
@@ -37,7 +37,7 @@
 
 use super::full_disk::{self, probe_free_space};
 use super::reserve::{self, IN_FLIGHT_ENTRY_BYTES_MIN, SMALL_COMMIT_BYTES};
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::storage::lmdb::schema::TableSizes;
 use crate::storage::{SpaceClass, Usage};
 use paxos_consensus::replica::executor::Executor;
@@ -101,7 +101,7 @@ pub(crate) fn value_share_bytes(free_bytes: u64, writers: u64) -> u64 {
 /// What the budget needs to know about the stored snapshot.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SnapshotSummary {
-    /// See [`Hosted::state_bytes`].
+    /// See [`RuntimeMachine::state_bytes`].
     state_bytes: Option<u64>,
     /// The part of `state_bytes` that is the history of old revisions.
     history_bytes: u64,
@@ -109,7 +109,7 @@ pub(crate) struct SnapshotSummary {
 }
 
 impl SnapshotSummary {
-    pub(crate) fn of<M: Hosted>(snapshot: &Executor<M>) -> SnapshotSummary {
+    pub(crate) fn of<M: RuntimeMachine>(snapshot: &Executor<M>) -> SnapshotSummary {
         SnapshotSummary {
             state_bytes: snapshot.machine.state_bytes(),
             history_bytes: snapshot.machine.history_bytes(),
@@ -129,7 +129,7 @@ pub struct DataSpace {
     /// How many bytes of values can be added before a backup exceeds `restore_limit_bytes`.
     pub(crate) shared_free_bytes: u64,
     /// The size of the state from which its history is trimmed, in the units of
-    /// [`Hosted::state_bytes`].
+    /// [`RuntimeMachine::state_bytes`].
     pub(crate) state_bytes_to_trim: u64,
     /// The size of the state at which the store is full, in the same units.
     pub(crate) state_bytes_max: u64,
@@ -150,7 +150,7 @@ impl Default for DataSpace {
 impl DataSpace {
     /// Returns how much history the store has space for beside data of `data_bytes`. Data that
     /// leaves less than is usually kept free shares the rest with its history.
-    pub(crate) fn history_bytes_max(self, data_bytes: u64) -> u64 {
+    pub fn history_bytes_max(self, data_bytes: u64) -> u64 {
         self.state_bytes_to_trim.saturating_sub(data_bytes).max(self.state_bytes_max.saturating_sub(data_bytes) / 2)
     }
 }
@@ -165,8 +165,8 @@ pub(crate) struct SpaceBudget {
     log: u64,
     /// The configured limit for `used`.
     limit: u64,
-    /// Whether the log counts as used space when deciding if a client write fits. True for nodes
-    /// that are embedded in an application, because they retry a refused write by themselves.
+    /// Whether the log counts as used space when deciding if a client write fits. True for a
+    /// machine with costly snapshots. The library retries a refused write by itself.
     ///
     /// If such a node ignored the log, it could accept a write that does not fit. Unless compacting
     /// the log then freed space, the write would wait until its deadline.

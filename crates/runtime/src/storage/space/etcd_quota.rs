@@ -62,7 +62,7 @@ impl EtcdQuota {
 
     /// Returns how much history the quota has space for beside the keys of `store`, in the units of
     /// [`Mvcc::history_bytes`]. Even a full store keeps a little, for its watchers.
-    pub(crate) fn history_bytes_max(self, store: &Mvcc) -> u64 {
+    pub fn history_bytes_max(self, store: &Mvcc) -> u64 {
         let left = (self.0 / 100 * HISTORY_FILL_PERCENT).saturating_sub(store.current_keys_etcd_bytes());
         let etcd_bytes = left.max(self.0 / 32);
         let ratio = store.history_bytes().max(1) as f64 / store.history_etcd_bytes().max(1) as f64;

@@ -4,7 +4,7 @@
 //! order. So each page is filled before the next one is begun, and the number of pages follows from
 //! the sizes of the records. No store with the same records can have fewer pages.
 
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::machine::mvcc::restore_memory_limit;
 use crate::storage::lmdb::page_count::PageCounter;
 use crate::storage::lmdb::{codec, split_table};

@@ -1,6 +1,6 @@
 //! Tests of how the key-value store of feature level 2 is stored on disk.
 
-use crate::machine::{Hosted, broken_law};
+use crate::machine::{RuntimeMachine, broken_law};
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::{OpenError, Store};
 use paxos_consensus::kv::{self, Kv};
@@ -103,7 +103,7 @@ fn items_of_level_2_are_read_as_they_were_written() {
 
 #[test]
 fn below_level_2_keys_and_records_have_the_legacy_encoding() {
-    fn records<M: Hosted>(machine: &M) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
+    fn records<M: RuntimeMachine>(machine: &M) -> Vec<(Option<Vec<u8>>, Vec<u8>)> {
         let record = |(place, item)| (M::key(&place).map(Vec::from), M::write_item(&place, &item, Vec::new()));
         machine.items(None).map(record).collect()
     }

@@ -12,7 +12,7 @@
 
 mod files;
 
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::{MessageOf, StoredOf};
 use files::TraceFiles;
 use parking_lot::Mutex;
@@ -34,10 +34,10 @@ const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
 /// The trace of one node, shared by its threads.
 #[derive(Debug)]
-pub struct Trace<M: Hosted = Kv>(Mutex<TraceWriter<M>>);
+pub struct Trace<M: RuntimeMachine = Kv>(Mutex<TraceWriter<M>>);
 
 #[derive(Debug)]
-struct TraceWriter<M: Hosted> {
+struct TraceWriter<M: RuntimeMachine> {
     files: TraceFiles,
     cluster: String,
     /// The header line of the current trace file. In the file the header also holds the replica's
@@ -71,7 +71,7 @@ impl Trace {
     }
 }
 
-impl<M: Hosted> Trace<M> {
+impl<M: RuntimeMachine> Trace<M> {
     /// Opens a trace like [`Trace::create`], but for any state machine.
     pub fn of_machine(directory: &Path, cluster: &str, node: u64, mib: u64) -> Result<Self, String> {
         let files = TraceFiles::open(directory, node, mib << 20)
@@ -161,14 +161,14 @@ impl<M: Hosted> Trace<M> {
     }
 }
 
-impl<M: Hosted> Drop for Trace<M> {
+impl<M: RuntimeMachine> Drop for Trace<M> {
     fn drop(&mut self) {
         self.0.lock().flush();
     }
 }
 
 /// Returns the cluster's initial membership: the configuration that applies to the first log slot.
-fn initial_membership<M: Hosted>(replica: &Replica<M>) -> Configuration {
+fn initial_membership<M: RuntimeMachine>(replica: &Replica<M>) -> Configuration {
     replica.configurations.at(0).clone()
 }
 
@@ -187,13 +187,13 @@ fn unix_time_us() -> u64 {
 /// The header line of a file, plus the time at which the node opened its trace.
 #[derive(Serialize)]
 #[serde(bound = "")]
-struct TimestampedFileHeader<'a, M: Hosted> {
+struct TimestampedFileHeader<'a, M: RuntimeMachine> {
     #[serde(flatten)]
     begin: &'a Begin<M>,
     began: u64,
 }
 
-impl<M: Hosted> TraceWriter<M> {
+impl<M: RuntimeMachine> TraceWriter<M> {
     /// Returns the time since the trace was opened, in microseconds.
     fn elapsed_us(&self) -> u64 {
         u64::try_from(self.opened_at.elapsed().as_micros()).unwrap_or(u64::MAX)
@@ -286,7 +286,7 @@ impl<M: Hosted> TraceWriter<M> {
     }
 }
 
-fn state_in_save_output<M: Hosted>(output: &OutputOf<Replica<M>>) -> Option<&StoredOf<M>> {
+fn state_in_save_output<M: RuntimeMachine>(output: &OutputOf<Replica<M>>) -> Option<&StoredOf<M>> {
     match output {
         Output::Save(value) => Some(value),
         Output::Send(..) | Output::SetTimer(..) | Output::CancelTimer(_) | Output::ChooseRandom(..) => None,

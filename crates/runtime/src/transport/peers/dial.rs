@@ -298,12 +298,7 @@ async fn perform_handshake(
     }
     verdict.map_err(|rejection| {
         let why = refusal.and_then(|refusal| explanation::explain_handshake_refusal(refusal, node, book.me.from));
-        let why = why.unwrap_or_else(|| {
-            explanation::explain_connection_rejection(
-                &rejection,
-                peer_disk_ids.refused.node_setup_for_error_advice(book.me.from),
-            )
-        });
+        let why = why.unwrap_or_else(|| peer_disk_ids.refused.advice(book.me.from).rejection(&rejection));
         format!("this node was rejected by the peer: {why}")
     })?;
     let peer = peer.ok_or_else(no_handshake)?;

@@ -4,9 +4,10 @@
 use super::peer_queue::PeerQueues;
 use crate::host;
 use crate::identity::address_book::AddressBook;
+use crate::identity::advice::Remedy;
 use crate::identity::peer_disk_ids::{PeerDiskIds, RECORD_FILE};
 use crate::identity::verification::warn_if_peer_records_unsaved;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::node::{Common, NodeHandle};
 use crate::options::NamedPeer;
 use crate::telemetry::log_throttle;
@@ -33,7 +34,7 @@ const POSITIONS_SAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// Watches the cluster settings that `node` has applied. When they change, updates the peers' send
 /// queues, their recorded disk IDs and the feature level that peers must support. Runs until the
 /// task is aborted.
-pub(crate) async fn follow_cluster_settings<M: Hosted>(
+pub(crate) async fn follow_cluster_settings<M: RuntimeMachine>(
     book: Arc<AddressBook>,
     peer_disk_ids: Arc<PeerDiskIds>,
     queues: [PeerQueues; 2],
@@ -81,7 +82,7 @@ pub(crate) async fn follow_cluster_settings<M: Hosted>(
 }
 
 /// Converts `named`, which holds addresses by member name, to addresses by node number.
-async fn addresses_by_node_number<M: Hosted>(node: NodeHandle<M>, named: &[NamedPeer]) -> Option<Addresses> {
+async fn addresses_by_node_number<M: RuntimeMachine>(node: NodeHandle<M>, named: &[NamedPeer]) -> Option<Addresses> {
     named.first()?;
     let state = node.applied().await.ok()?;
     let address = |node| {
@@ -108,12 +109,7 @@ fn decide_initial_dialing_policy(book: &AddressBook, named: Addresses, peer_disk
         let (mut dialing, have_all_moved) = Dialer::start((book.me.from, file), saved, replica);
         peer_disk_ids.roster.defer_dialing_if_address_moved(&mut dialing, stored);
         if have_all_moved {
-            let is_embedded = peer_disk_ids.refused.node_setup_for_error_advice(book.me.from).is_embedded;
-            let joined = if is_embedded {
-                ""
-            } else {
-                ". If the node joined the cluster after its creation, start it with --peer"
-            };
+            let joined = peer_disk_ids.refused.advice(book.me.from).remedy(Remedy::NamePeers);
             tracing::warn!(
                 "all nodes have new addresses, so this node may be running on a copy of another cluster's data, and \
                  does not connect to the old addresses. To move a cluster, move one node at a time, and keep the \

@@ -4,7 +4,7 @@
 //! memory use is bounded.
 
 use crate::Msg;
-use crate::machine::Hosted;
+use crate::machine::RuntimeMachine;
 use crate::machine::sizes;
 use crate::machine::sizes::BYTES_PER_DECODED_ELEMENT;
 use crate::node::Envelope;
@@ -75,7 +75,7 @@ pub fn encode(message: &Msg) -> Option<Vec<u8>> {
 
 /// Encodes a message of the state machine `M`. Returns `None` if it takes more than [`MESSAGE_MAX`]
 /// bytes.
-pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
+pub fn encode_for<M: RuntimeMachine>(message: &MessageOf<M>) -> Option<Vec<u8>> {
     let buffer = Vec::with_capacity(sizes::message_memory_bytes::<M>(message) + 2 * size_of::<Report>());
     let bytes = crate::machine::append_encoded(message, buffer);
     (bytes.len() <= MESSAGE_MAX).then_some(bytes)
@@ -90,7 +90,7 @@ pub fn decode(bytes: &[u8]) -> Option<Msg> {
 
 /// Decodes `bytes`, which must be exactly one message of the state machine `M`. Returns `None` in
 /// the same cases as [`decode`].
-pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
+pub fn decode_for<M: RuntimeMachine>(bytes: &[u8]) -> Option<MessageOf<M>> {
     decode_envelope::<M>(bytes).filter(|(_, report)| report.is_none()).map(|(message, _)| message)
 }
 
@@ -102,8 +102,8 @@ pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
 
 /// Decodes a message, and the sender's report of its free disk space if one follows the message.
 /// Returns `None` if `bytes` are invalid.
-pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
-    let bounds = match M::IS_BUILT_IN {
+pub fn decode_envelope<M: RuntimeMachine>(bytes: &[u8]) -> Option<Envelope<M>> {
+    let bounds = match M::IS_KEY_VALUE_STORE {
         true => Bounds { elements: ELEMENTS_MAX, element_bytes: BYTES_PER_DECODED_ELEMENT, nesting: M::NESTING_MAX },
         false => Bounds::for_encoded_length(bytes.len(), ELEMENTS_MAX, M::NESTING_MAX),
     };

@@ -1,8 +1,8 @@
 //! Writes the labels (name and URLs) of this node and of the other initial members to the log.
 
-use super::maintenance::submit_in_shared_session;
-use crate::node::NodeHandle;
 use paxos_consensus::replica::message::Act;
+use paxos_runtime::cluster::maintenance::submit_in_shared_session;
+use paxos_runtime::node::NodeHandle;
 use paxos_store::{Maintenance, MemberLabel, MemberLabelKind, Mvcc};
 use stateright::actor::Id;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const MISSING_LABELS_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Repeatedly proposes those `labels` (member names and URLs) that the store lacks. `number` is
 /// this node's number. Runs until the task is aborted.
-pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<MemberLabel>) {
+pub(crate) async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<MemberLabel>) {
     while !labels.is_empty() {
         let Ok(state) = node.applied_states().next().await else { return };
         let is_missing = |label: &&MemberLabel| {

@@ -4,12 +4,12 @@
 //! tombstones of long keys can take more space than the keys did. Deleting keys would then leave a
 //! full store full.
 
-use super::maintenance::submit_in_shared_session;
-use crate::host;
-use crate::node::NodeHandle;
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::message::Act;
+use paxos_runtime::cluster::maintenance::submit_in_shared_session;
+use paxos_runtime::host;
+use paxos_runtime::node::NodeHandle;
 use paxos_store::{Bytes, Command, ItemKey, Mvcc};
 use std::sync::Arc;
 

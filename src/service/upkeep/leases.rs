@@ -2,13 +2,13 @@
 //! left. `lease_quorum.rs` carries the questions to voters.
 
 use super::lease_quorum::{LeaseQuorum, longest_round_trip_to_a_voter};
-use super::maintenance::{MAINTENANCE_COMMAND_TIMEOUT_MS, wait_for_lowest_level};
-use crate::RequestOf;
-use crate::node::{ClientAnswer, Consistency, NodeHandle};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use paxos_consensus::replica::message::Outcome;
+use paxos_runtime::RequestOf;
+use paxos_runtime::cluster::maintenance::{MAINTENANCE_COMMAND_TIMEOUT_MS, wait_for_lowest_level};
+use paxos_runtime::node::{ClientAnswer, Consistency, NodeHandle};
 use paxos_store::lease_driver::{LeaseDriver, LeaseTask, LeaseTick, Purpose};
 use paxos_store::lease_quorum::Question;
 use paxos_store::{Caller, Lease, LeaseId, Mvcc};
@@ -19,29 +19,29 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// The time between two updates (*ticks*) of the lease timers. A lease can expire up to two ticks
 /// late: the timers need one tick to notice its renewal, and another to notice its end.
-pub const TICK: Duration = Duration::from_millis(100);
+pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// How long the node waits before it proposes a command for leases. The wait makes up for rounding:
 /// the timers count whole milliseconds, so a new timer can run up to 1 ms fast, and its lease could
 /// otherwise end early.
-pub const ROUNDING: Duration = Duration::from_millis(1);
+pub(crate) const ROUNDING: Duration = Duration::from_millis(1);
 /// The minimum time that a read barrier waits for a quorum, in milliseconds.
-pub const BARRIER_TIMEOUT_MS: u32 = 2000;
+pub(crate) const BARRIER_TIMEOUT_MS: u32 = 2000;
 /// The pause before a failed read barrier is retried. It is short, because on a busy node the
 /// barrier competes with client requests for admission.
 const BARRIER_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The TTL of a lease, and how much of it is left.
 #[derive(Clone, Copy, Debug)]
-pub struct LeaseTtlAndRemaining {
+pub(crate) struct LeaseTtlAndRemaining {
     /// The time to live with which the lease was granted.
-    pub ttl: Duration,
+    pub(crate) ttl: Duration,
     /// The time until the lease expires, unless it is renewed.
-    pub remaining: Duration,
+    pub(crate) remaining: Duration,
 }
 
 /// The lease timers of a node. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Timers {
+pub(crate) struct Timers {
     driver: Arc<Mutex<LeaseDriver>>,
     /// When the timers were last advanced, or `None` if they have not been advanced yet.
     ticked: Arc<watch::Sender<Option<Instant>>>,
@@ -50,7 +50,7 @@ pub struct Timers {
 
 impl Timers {
     /// Returns the milliseconds that `lease` has left by this node's clock.
-    pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
+    pub(crate) fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
         // A lease has only one of the two timers. The other reports the whole TTL.
         let unmarked_ms = self.driver.lock().timers.remaining_ms(id, lease);
         unmarked_ms.min(self.quorum.voter().remaining_ms(id, lease))
@@ -58,7 +58,12 @@ impl Timers {
 
     /// Returns the milliseconds that a marked lease has left, or `None` if no voter tells. With
     /// [`Consistency::Local`], a voter reads its own timer and asks no other.
-    pub async fn remaining_ms_of_marked(&self, id: LeaseId, lease: Lease, consistency: Consistency) -> Option<u64> {
+    pub(crate) async fn remaining_ms_of_marked(
+        &self,
+        id: LeaseId,
+        lease: Lease,
+        consistency: Consistency,
+    ) -> Option<u64> {
         if consistency == Consistency::Local && self.quorum.is_voter() {
             return Some(self.remaining_ms(id, lease));
         }
@@ -67,18 +72,18 @@ impl Timers {
 
     /// Renews up to [`LEASE_BATCH_MAX`](paxos_store::limits::LEASE_BATCH_MAX) leases in the
     /// memory of a quorum. Returns `None` for each lease that must be renewed through the log.
-    pub async fn renew_in_memory(&self, caller: Caller, leases: &[LeaseId]) -> Vec<Option<Lease>> {
+    pub(crate) async fn renew_in_memory(&self, caller: Caller, leases: &[LeaseId]) -> Vec<Option<Lease>> {
         self.quorum.renew(caller, leases).await
     }
 
     /// Whether a quorum of voters answers this node, so that it can renew leases in memory.
-    pub async fn can_renew_in_memory(&self) -> bool {
+    pub(crate) async fn can_renew_in_memory(&self) -> bool {
         self.quorum.reaches_quorum().await
     }
 
     /// Sorts `ids` by expiry, earliest first. Leases that are not in `store` have ended, and come
     /// first.
-    pub fn sort_by_expiry(&self, ids: &mut [LeaseId], store: &Mvcc) {
+    pub(crate) fn sort_by_expiry(&self, ids: &mut [LeaseId], store: &Mvcc) {
         // Sort with a copy of the timers, because holding their lock during the sort would block
         // lease renewals.
         let timers = self.driver.lock().timers.clone();
@@ -93,7 +98,7 @@ impl Timers {
 
     /// Returns the TTL of a lease and its remaining time, or `None` if the timers have not seen it
     /// or it is marked.
-    pub fn ttl_and_remaining_time(&self, id: LeaseId) -> Option<LeaseTtlAndRemaining> {
+    pub(crate) fn ttl_and_remaining_time(&self, id: LeaseId) -> Option<LeaseTtlAndRemaining> {
         let timers = &self.driver.lock().timers;
         let lease = timers.lease(id)?;
         Some(LeaseTtlAndRemaining {
@@ -105,7 +110,7 @@ impl Timers {
     /// Waits until the remaining times of the leases are reliable (see
     /// [`paxos_store::LeaseTimers::may_overstate_remaining_ttl`]), or until `deadline`. Returns
     /// whether it had to wait.
-    pub async fn wait_until_caught_up(&self, deadline: Instant) -> bool {
+    pub(crate) async fn wait_until_caught_up(&self, deadline: Instant) -> bool {
         let mut ticked = self.ticked.subscribe();
         let unread_ms = |at: &Option<Instant>| at.map_or(0, |at| at.elapsed().as_millis() as u64);
         let lags = |at: &Option<Instant>| {
@@ -121,7 +126,7 @@ impl Timers {
 
 /// Advances `timers` every [`TICK`], and carries out the tasks that are due. Runs until it is
 /// aborted.
-pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
+pub(crate) async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
     wait_for_lowest_level(node).await?;
     let _voter = timers.quorum.attach(node);
     *timers.driver.lock() = LeaseDriver::default();
@@ -149,8 +154,8 @@ pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Optio
             LeaseTick { node: node.id.into(), leader, elapsed_ms, allowance_ms, round_trip_ms }
         };
         let mut due = timers.driver.lock().tick_timers(tick(&mut timers_counted_until), &state);
-        // The clock is read under the voter's lock. A timer that is restarted in between would begin
-        // early.
+        // The clock is read under the voter's lock. A timer that is restarted in between would
+        // begin early.
         due.extend(timers.driver.lock().tick_voter(&mut timers.quorum.voter(), tick(&mut voter_counted_until), &state));
         timers.ticked.send_replace(Some(Instant::now()));
         tasks.extend(due.into_iter().map(|task| carry_out(task, node, timers)));

@@ -12,15 +12,15 @@
 //! The leader also frees the records of compacted revisions (a *sweep*), and makes the store forget
 //! old idempotency keys.
 
-use super::maintenance::{CounterSamples, Limits, submit_in_shared_session, wait_for_lowest_level};
 use super::tombstones;
-use crate::host;
-use crate::memory::{MemoryHeadroom, MemoryPressure};
-use crate::node::NodeHandle;
-use crate::node::health::health_samples::HealthSamples;
-use crate::telemetry::log_throttle;
 use futures_util::future::join_all;
 use paxos_consensus::replica::{executor::Executor, message::Act};
+use paxos_runtime::cluster::maintenance::{CounterSamples, Limits, submit_in_shared_session, wait_for_lowest_level};
+use paxos_runtime::host;
+use paxos_runtime::memory::{MemoryHeadroom, MemoryPressure};
+use paxos_runtime::node::NodeHandle;
+use paxos_runtime::node::health_samples::HealthSamples;
+use paxos_runtime::telemetry::log_throttle;
 use paxos_store::{
     AutoCompaction, HistoryRetention, HistoryTrimScheduler, Maintenance, Mvcc, OLD_HISTORY_BYTES, RETAIN_BY_AGE,
     Revision,
@@ -98,7 +98,7 @@ type DueMaintenance = Option<(Maintenance, Option<ResourceShortage>)>;
 type AppliedState = Arc<Executor<Mvcc>>;
 
 /// The compaction policy of one node, with the state that it keeps between two evaluations.
-pub struct CompactionPolicy {
+pub(crate) struct CompactionPolicy {
     /// This node's number, under which its memory quota is recorded in the log. If it is `None`,
     /// the node never compacts to free memory.
     number: Option<u64>,
@@ -125,7 +125,11 @@ pub struct CompactionPolicy {
 impl CompactionPolicy {
     /// Creates the compaction policy for the node with this `number`. `retention` says how much
     /// history the operator wants to keep, if that is configured.
-    pub fn new(number: Option<u64>, retention: Option<HistoryRetention>, store_bytes_max: u64) -> CompactionPolicy {
+    pub(crate) fn new(
+        number: Option<u64>,
+        retention: Option<HistoryRetention>,
+        store_bytes_max: u64,
+    ) -> CompactionPolicy {
         let ages = if retention.is_some() {
             HistoryTrimScheduler::by_size_only()
         } else {
@@ -256,14 +260,14 @@ impl CompactionPolicy {
 
 /// Returns how much history a node has disk space for beside the keys of `store`, in the units of
 /// [`Mvcc::history_bytes`].
-pub fn history_bytes_max_on_disk(health_samples: &HealthSamples, store: &Mvcc) -> u64 {
+pub(crate) fn history_bytes_max_on_disk(health_samples: &HealthSamples, store: &Mvcc) -> u64 {
     let in_pages = health_samples.data_space().history_bytes_max(store.current_keys_disk_bytes());
     health_samples.etcd_quota().map_or(in_pages, |quota| quota.history_bytes_max(store).min(in_pages))
 }
 
 /// Periodically proposes the compactions and other maintenance commands that are due under
 /// `policy`. Runs until the task is aborted or the node stops.
-pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: Limits) -> Option<()> {
+pub(crate) async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: Limits) -> Option<()> {
     wait_for_lowest_level(node).await?;
     let begun = Instant::now();
     let mut serials = CounterSamples::default();

@@ -2,14 +2,14 @@
 //! cluster. The rules are in [`paxos_store::lease_quorum`].
 //!
 //! Nothing here waits for a disk or for a leader. A voter answers from the replica's own state
-//! ([`NodeHandle::inspect`]), and the messages pass large values (`transport/peers/reverse.rs`).
+//! ([`NodeHandle::inspect`]), and the messages pass large values: see
+//! `crates/runtime/src/transport/peers/reverse.rs`.
 
-use crate::node::NodeHandle;
-use crate::node::side_frame::{LeaseMessage, SideFrame};
-use crate::telemetry::log_throttle::count_dropped;
-use crate::wire::codec::EncodedMessage;
 use parking_lot::Mutex;
 use parking_lot::MutexGuard;
+use paxos_runtime::node::LeaseMessage;
+use paxos_runtime::node::NodeHandle;
+use paxos_runtime::telemetry::log_throttle::count_dropped;
 use paxos_store::delegation::{ForwardedLeaseRenewals, Ticket};
 use paxos_store::lease_driver;
 use paxos_store::lease_quorum::{LeaseVoter, Question, ReplicaView, Tally, VoterAnswer};
@@ -78,10 +78,6 @@ impl Drop for OpenRound<'_> {
     }
 }
 
-fn encode(message: LeaseMessage) -> EncodedMessage {
-    SideFrame::<Mvcc>::Lease(message).encode().into()
-}
-
 fn voters(node: &NodeHandle<Mvcc>) -> Option<Vec<Id>> {
     let numbers = lease_driver::voters(node.common().borrow().settings.as_deref())?;
     Some(numbers.into_iter().map(Id::from).collect())
@@ -89,7 +85,7 @@ fn voters(node: &NodeHandle<Mvcc>) -> Option<Vec<Id>> {
 
 pub(super) fn longest_round_trip_to_a_voter(node: &NodeHandle<Mvcc>) -> Duration {
     let peers = voters(node).into_iter().flatten().filter(|voter| *voter != node.id);
-    peers.map(|peer| node.links.round_trip(peer)).max().unwrap_or_default()
+    peers.map(|peer| node.round_trip(peer)).max().unwrap_or_default()
 }
 
 impl LeaseQuorum {
@@ -114,7 +110,7 @@ impl LeaseQuorum {
             LeaseMessage::Question { ticket, question } => {
                 let reverse = node.lease_channels.clone();
                 let reply = move |answer| {
-                    if !reverse.send(peer, encode(LeaseMessage::Answer { ticket, answer })) {
+                    if !reverse.send(peer, LeaseMessage::Answer { ticket, answer }.encode()) {
                         count_dropped("not_connected");
                     }
                 };
@@ -156,11 +152,11 @@ impl LeaseQuorum {
         let (sender, mut answers) = mpsc::channel(voters.len());
         let round = OpenRound(self, self.rounds.lock().begin(sender.clone()));
         let mut tally = Tally::new(question.clone(), voters.len());
-        let frame = encode(LeaseMessage::Question { ticket: round.1, question: question.clone() });
+        let frame = LeaseMessage::Question { ticket: round.1, question: question.clone() }.encode();
         let mut round_trip = Duration::ZERO;
         for peer in voters.iter().copied().filter(|voter| *voter != node.id) {
             if node.lease_channels.send(peer, frame.clone()) {
-                round_trip = round_trip.max(node.links.round_trip(peer));
+                round_trip = round_trip.max(node.round_trip(peer));
             } else {
                 tally.record(peer.into(), VoterAnswer::default());
             }

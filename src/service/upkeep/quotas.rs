@@ -3,15 +3,15 @@
 //! The node records its memory quota and its request size limit in the log. A leader that runs out
 //! of memory hands the leadership over to a voter with a larger quota.
 
-use super::maintenance::{submit_in_shared_session, wait_for_lowest_level};
-use crate::host;
-use crate::machine::Hosted;
-use crate::memory::Gauge;
-use crate::memory::MemoryHeadroom;
-use crate::memory::{self, MemoryPressure};
-use crate::node::NodeHandle;
-use crate::options::RequestLimitOverrides;
 use paxos_consensus::replica::message::Act;
+use paxos_runtime::cluster::maintenance::{submit_in_shared_session, wait_for_lowest_level};
+use paxos_runtime::host;
+use paxos_runtime::machine::RuntimeMachine;
+use paxos_runtime::memory::Gauge;
+use paxos_runtime::memory::MemoryHeadroom;
+use paxos_runtime::memory::{self, MemoryPressure};
+use paxos_runtime::node::NodeHandle;
+use paxos_runtime::options::RequestLimitOverrides;
 use paxos_store::{DeclaredNodeLimits, Maintenance, Mvcc};
 use stateright::actor::Id;
 use std::time::Duration;
@@ -43,7 +43,7 @@ fn memory_to_delete_largest_lease(store: &Mvcc, memory: Gauge) -> u64 {
 /// Records this node's memory quota and request size limit in the log, and hands over the
 /// leadership whenever this node is out of memory. `number` is this node's number. Runs until the
 /// task is aborted.
-pub async fn run(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) {
+pub(crate) async fn run(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) {
     tokio::join!(record_node_limits_in_log(node, number, limits), transfer_leadership_when_out_of_memory(node, number));
 }
 
