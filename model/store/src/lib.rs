@@ -51,6 +51,7 @@ mod permission;
 mod quotas;
 mod range;
 mod record;
+pub mod renewal_batch;
 mod request;
 mod restore;
 mod retention;

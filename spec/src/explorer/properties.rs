@@ -73,6 +73,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         }
         "watch-progress-is-true" => "A watcher gets a progress notification only after all events up to that revision.",
         "stream-progress-is-true" => "A stream reports a revision only if all its watches have come exactly that far.",
+        "renewal-gets-its-verdict" => "Each renewal of a batch is answered with its own result, or is denied.",
         "lock-has-one-holder" => "At most one client holds a lock, until it resigns or its lease ends.",
         "fencing-tokens-rise" => "Each holder of a lock has a greater fencing token than the one before.",
         "lease-lasts-its-ttl" => "A lease never expires before its TTL has passed since its last renewal was sent.",

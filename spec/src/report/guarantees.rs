@@ -98,7 +98,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         sentence: "A lease never expires before its TTL after a renewal was sent.",
         property: "lease-lasts-its-ttl",
         event: "a lease expires",
-        supporting: &["lease-takes-its-keys", "lease-ends", "remaining-time-is-true"],
+        supporting: &["lease-takes-its-keys", "lease-ends", "remaining-time-is-true", "renewal-gets-its-verdict"],
     },
     Guarantee {
         topic: "exactly once",

@@ -16,6 +16,7 @@ use futures_util::future::{join_all, try_join};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use paxos_store::limits::LEASE_BATCH_MAX;
+use paxos_store::renewal_batch::{RenewalBatch, RenewalVerdict};
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::repeat_n;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -305,43 +306,31 @@ async fn renew_batch(
     format: WireFormat,
 ) -> Result<(Vec<(ResponseBody, usize)>, Option<Status>), Status> {
     let context = &call.context();
-    let renew = |part: Vec<Renewals>| async move {
-        let renewed = call.service().store.renew_leases(context, part.iter().map(|it| it.id).collect(), None).await?;
-        let header = call.response_header(renewed.revision);
-        let answer = |(Renewals { id, count }, ttl): (Renewals, Option<i64>)| {
-            (format.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) }), count)
-        };
-        Ok(Vec::from_iter(part.into_iter().zip(renewed.value).map(answer)))
-    };
-    let is_denied = |result: &Result<_, Error>| matches!(result, Err(Error::Rejected(RejectionReason::Denied, _)));
-    let whole_batch = renew(batch.into()).await;
-    if !is_denied(&whole_batch) {
-        return Ok((whole_batch?, None));
-    }
-    // Find the permitted renewals by splitting the batch and retrying the parts. Reading the
-    // leases' permissions would work too, but a read must wait until this node has applied all
-    // decided log entries.
-    let mut denied = vec![(0, batch)];
-    let mut allowed = BTreeMap::new();
-    while !denied.is_empty() {
-        let parts = denied.drain(..).filter(|(_, ids)| ids.len() > 1).flat_map(|(first, ids)| {
-            let length = ids.len().div_ceil(DENIED_RENEWAL_BATCH_SPLIT_COUNT);
-            (first..).step_by(length).zip(ids.chunks(length))
-        });
-        let parts = Vec::from_iter(parts);
-        let results = join_all(parts.iter().map(|&(_, ids)| renew(ids.into()))).await;
-        for (&(first, ids), renewed) in parts.iter().zip(results) {
-            if is_denied(&renewed) {
-                denied.push((first, ids));
-            } else {
-                allowed.insert(first, renewed?);
+    let mut renewals = RenewalBatch::new(batch.iter().map(|it| it.id).collect());
+    let mut denial = None;
+    while let parts = renewals.take_due_parts()
+        && !parts.is_empty()
+    {
+        let writes = parts.iter().map(|part| call.service().store.renew_leases(context, part.leases.clone(), None));
+        let results = join_all(writes).await;
+        for (part, result) in parts.into_iter().zip(results) {
+            match result {
+                Ok(renewed) => renewals.record_renewed(part, renewed.revision, renewed.value),
+                Err(error @ Error::Rejected(RejectionReason::Denied, _)) => {
+                    denial.get_or_insert(error);
+                    renewals.record_denied(part, DENIED_RENEWAL_BATCH_SPLIT_COUNT);
+                }
+                Err(error) => return Err(error.into()),
             }
         }
     }
-    let answers = Vec::from_iter(allowed.into_values().flatten());
-    // The keys of the leases may have changed meanwhile, so that all parts were permitted.
-    let denial = if answers.len() < batch.len() { whole_batch.err() } else { None };
-    Ok((answers, denial.map(Status::from)))
+    let mut headers = BTreeMap::new();
+    let answers = batch.iter().zip(renewals.verdicts()).filter_map(|(&Renewals { id, count }, verdict)| {
+        let RenewalVerdict { revision, ttl } = (*verdict)?;
+        let header = headers.entry(revision).or_insert_with(|| call.response_header(revision)).clone();
+        Some((format.encode(&LeaseResponse { header, id, ttl: ttl.unwrap_or(0) }), count))
+    });
+    Ok((answers.collect(), denial.filter(|_| renewals.ends_with_denial()).map(Status::from)))
 }
 
 #[cfg(test)]

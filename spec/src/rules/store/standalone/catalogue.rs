@@ -8,8 +8,8 @@ use super::requests::{
 };
 use super::search::{Distances, Search, USERS};
 use super::{
-    Questions, ages, laws, locks, migration, owners, random, roles, seeded_runs, similar_elements, streams, timers,
-    waiting,
+    Questions, ages, laws, locks, migration, owners, random, renewal_batches, roles, seeded_runs, similar_elements,
+    streams, timers, waiting,
 };
 use crate::rules::scopes::standalone::Method::{self, Seeded, SingleSteps};
 use crate::rules::scopes::standalone::{Found, StandaloneScope};
@@ -288,6 +288,16 @@ pub(crate) static SCOPES: &[StandaloneScope] = &[
             "Nodes pause and restart, and learn the ages of leases from reports that may be late or lost.",
             "no replicas; the timers of 3 nodes, 3 leases; up to 4 of 9 kinds of steps, with ticks of 100 ms",
             ages::explore,
+        ),
+    ),
+    checking(
+        "renewal-gets-its-verdict",
+        scope(
+            SingleSteps,
+            "store-renewal-batches",
+            "A stream renews several leases in one write, and splits it when a permission is missing.",
+            "no replicas; 5 leases; writes in every order, and permissions that change at any time",
+            renewal_batches::explore,
         ),
     ),
     checking(

@@ -7,6 +7,7 @@ pub mod laws;
 mod lease_quorum;
 mod local_backups;
 pub mod owners;
+mod renewal_batches;
 mod similar_elements;
 mod timers;
 mod waiting;
