@@ -79,13 +79,26 @@ fn is_at_limit(shared: &Shared, call: &Call, why: &str) -> bool {
         || says(["too many requests", "busy"]) && matches!(call.request, Request::Backup)
 }
 
+/// When a stream was opened, and how many of its member's processes had ended by then.
+#[derive(Clone, Copy, Debug)]
+struct Opening {
+    at: Duration,
+    process: u32,
+}
+
+impl Opening {
+    fn is_same_process(self, member: &Member) -> bool {
+        member.is_current() && member.state().ended_processes == self.process
+    }
+}
+
 /// Renews several leases at a time on a stream, which stays open while its member runs.
 pub(super) async fn renew_on_streams(mut client: Client, shared: &'static Shared) {
     while !client.load.has_ended() {
         client.pause(10..500).await;
         client.disconnect();
         let member = client.any_member();
-        let process = member.state().ended_processes;
+        let opened = Opening { at: system::elapsed(), process: member.state().ended_processes };
         let user = shared.any_user(&mut client.random);
         client.sender = user.sender();
         let Ok(mut stream) = client.open_silently(member, LEASE_KEEP_ALIVE).await else { continue };
@@ -94,8 +107,8 @@ pub(super) async fn renew_on_streams(mut client: Client, shared: &'static Shared
             let mut generator = shared.generator(&mut client.random, Api::Grpc, user);
             let ids = Vec::from_iter((0..count).map(|_| generator.lease()));
             let call = |id| Call { request: Request::Renew(id), api: Api::Grpc, user, is_local: false };
-            let is_same_process = member.state().ended_processes == process;
-            if !is_same_process || client.load.has_ended() || !renew(shared, member, &mut stream, ids, call).await {
+            let may_go_on = opened.is_same_process(member) && !client.load.has_ended();
+            if !may_go_on || !renew(shared, member, opened, &mut stream, ids, call).await {
                 break;
             }
             client.pause(0..1500).await;
@@ -107,6 +120,7 @@ pub(super) async fn renew_on_streams(mut client: Client, shared: &'static Shared
 async fn renew(
     shared: &Shared,
     member: &Member,
+    opened: Opening,
     stream: &mut CallStream,
     mut ids: Vec<LeaseId>,
     call: impl Fn(LeaseId) -> Call,
@@ -131,7 +145,16 @@ async fn renew(
             }
             // A denial ends the stream only after the permitted renewals are answered.
             Err(failure) => {
-                shared.judge(&call(first), sent, &etcd::outcome_of_failure(failure));
+                let outcome = etcd::outcome_of_failure(failure);
+                // A stream waits for a quorum, and outlasts all but its member.
+                if matches!(outcome, Outcome::Unavailable(_) | Outcome::Unknown(_))
+                    && opened.is_same_process(member)
+                    && shared.cluster.has_served_since(member, opened.at)
+                {
+                    let why = format!("{sent:?}: the stream of renewals from {opened:?} ends with {outcome:?}");
+                    super::violate(rules::ANSWERED, why);
+                }
+                shared.judge(&call(first), sent, &outcome);
                 return false;
             }
         }
