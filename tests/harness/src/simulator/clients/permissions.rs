@@ -3,7 +3,7 @@
 
 use super::Client;
 use crate::simulator::{journal, rules};
-use crate::workload::grpc::{DELETE_RANGE, Failure, LEASE_GRANT, PUT, RANGE, TXN, WATCH, code, prefix_end};
+use crate::workload::grpc::{CallStream, DELETE_RANGE, Failure, LEASE_GRANT, PUT, RANGE, TXN, WATCH, code, prefix_end};
 use crate::workload::http::{Attempt, HttpRequest, Sender};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
@@ -40,6 +40,14 @@ struct Trial<'a> {
     access: [Access; PREFIXES],
     /// For each prefix, a lease with one key of that prefix.
     leases: [i64; PREFIXES],
+}
+
+/// A watch of the user, which stays open while its permission changes.
+struct OpenWatch {
+    /// Holds the stream's connection.
+    _user: Client,
+    stream: CallStream,
+    request: Message,
 }
 
 pub(in crate::simulator) async fn run(mut admin: Client, mut user: Client) {
@@ -96,8 +104,13 @@ impl Trial<'_> {
         let token = self.log_in("first", true).await?.text(2);
         self.user.sender = Sender::with_token(Some(&token));
         for _ in 0..self.admin.random.within(1..8) {
-            self.change_permission().await?;
+            let number = self.admin.random.below(PREFIXES as u64) as usize;
+            let watch = self.open_watch(number).await;
+            self.change_permission(number).await?;
             self.try_calls().await;
+            if let Some(watch) = watch {
+                self.follow_watch(watch, number).await;
+            }
             self.read_role_back().await?;
             self.admin.pause(0..300).await;
         }
@@ -124,8 +137,7 @@ impl Trial<'_> {
     }
 
     /// Grants or revokes the permission for one prefix.
-    async fn change_permission(&mut self) -> Result<(), Failure> {
-        let number = self.admin.random.below(PREFIXES as u64) as usize;
+    async fn change_permission(&mut self, number: usize) -> Result<(), Failure> {
         let keys = prefix(number);
         let role = message().with(1, &self.name);
         if self.access[number].is_granted() && self.admin.random.percent(30) {
@@ -139,6 +151,47 @@ impl Trial<'_> {
             self.access[number] = Access { reads: kind != 1, writes: kind != 0 };
         }
         Ok(())
+    }
+
+    /// Watches a prefix as the user, if the user may read it.
+    async fn open_watch(&mut self, number: usize) -> Option<OpenWatch> {
+        if !self.access[number].reads {
+            return None;
+        }
+        let mut user = self.user.fork();
+        let range = message().with(1, prefix(number)).with(2, prefix_end(&prefix(number)));
+        // With the ID 0, the node chooses one.
+        let request = message().with(1, range.with_number(7, user.random.below(3) as i64));
+        let member = user.any_member();
+        let mut stream = user.open(member, WATCH, request.clone()).await.ok()?;
+        let created = timeout(CALL_TIMEOUT, stream.next()).await.ok()?.ok()?;
+        (created.number(4) == 0).then_some(OpenWatch { _user: user, stream, request })
+    }
+
+    /// Checks that a watch from before a change shows a later write only if the user may still
+    /// read. Otherwise it must end, and the same request is denied like that of any new watch.
+    async fn follow_watch(&mut self, mut watch: OpenWatch, number: usize) -> Option<()> {
+        let written = call(self.admin, PUT, put(number)).await.ok()?.at(1).number(3);
+        let may_read = self.access[number].reads;
+        loop {
+            let response = timeout(CALL_TIMEOUT, watch.stream.next()).await.ok()?.ok()?;
+            let is_compacted = response.number(5) != 0;
+            let is_canceled = response.number(4) != 0;
+            if is_compacted {
+                return None;
+            }
+            if is_canceled || response.all(11).iter().any(|event| event.at(2).number(3) >= written) {
+                self.check(!is_canceled, may_read, format_args!("an open watch gets {response:?}"));
+                break;
+            }
+        }
+        if !may_read {
+            watch.stream.send(watch.request);
+            let again = timeout(CALL_TIMEOUT, watch.stream.next()).await.ok()?.ok()?;
+            let is_denied = again.text(6).contains("permission denied");
+            self.check(!is_denied, may_read, format_args!("the watch, requested again, gets {again:?}"));
+        }
+        Some(())
     }
 
     async fn read_role_back(&mut self) -> Result<(), Failure> {
