@@ -7,7 +7,7 @@ paxos_harness::replace_c_library!();
 const LAUNCHER: Launcher = Launcher { arguments: &["--exact", "seeds::launched_run", "--ignored"], is_verbose: false };
 
 /// Short runs, which together have most features and faults.
-const SEEDS: [u64; 8] = [9, 12, 14, 15, 25, 32, 41, 42];
+const SEEDS: [u64; 10] = [9, 12, 14, 15, 25, 32, 41, 42, 66, 150];
 /// What those runs must count between them. Otherwise they have become less varied than intended.
 const REQUIRED_COUNTS: &[&str] = &[
     "sectors lost in a power cut",

@@ -9,7 +9,7 @@ use super::encoding::WireFormat;
 use super::inbox::{RequestReceiver, run_unless_interrupted};
 use super::messages::{LeaseId, LeaseResponse};
 use super::outbox::ResponseSender;
-use super::status::Status;
+use super::status::{Code, NO_SPACE, Status};
 use crate::api::body::ResponseBody;
 use crate::service::{Error, RejectionReason};
 use futures_util::future::{join_all, try_join};
@@ -36,6 +36,10 @@ const BACKLOG_ENTRIES_OF_ALL_STREAMS: usize = 1 << 20;
 const BACKLOG_ENTRIES_IN_ORDER_MAX: usize = 64 << 10;
 /// The most renewals of one stream that may wait, counting each repetition.
 const BACKLOG_RENEWALS_MAX: usize = 16 << 20;
+
+/// Ends a stream whose node cannot save a renewal. Another node may have space, and clients try one
+/// only after `Unavailable`. Waiting here could outlast the lease.
+const TOO_FULL_TO_RENEW: Status = Code::Unavailable.with_static_message("the node is too full to save a renewal");
 
 static BACKLOG_ENTRIES: AtomicUsize = AtomicUsize::new(0);
 
@@ -257,7 +261,9 @@ impl KeepAliveStream<'_> {
             let should_retry = || !self.has_ended.load(Relaxed);
             let renew = || renew_batch(call, &batch, self.outbox.format());
             // Boxed, so that the future of an idle stream stays small.
-            let (answers, denial) = Box::pin(call.retry_on_transient_errors(should_retry, renew)).await?;
+            let renewed = Box::pin(call.retry_on_transient_errors(should_retry, renew)).await;
+            let (answers, denial) =
+                renewed.map_err(|error| if error == NO_SPACE { TOO_FULL_TO_RENEW } else { error })?;
             if denial.is_some() {
                 refusal = denial;
                 self.denied.notify_one();

@@ -33,6 +33,8 @@ pub(super) struct Status {
 }
 
 pub(super) const NO_LEADER: Status = Code::Unavailable.with_static_message("etcdserver: no leader");
+pub(super) const NO_SPACE: Status =
+    Code::ResourceExhausted.with_static_message("etcdserver: mvcc: database space exceeded");
 pub(super) const SERVER_STOPPED: Status = Code::Unavailable.with_static_message("etcdserver: server stopped");
 pub(super) const TOO_MANY_REQUESTS: Status =
     Code::ResourceExhausted.with_static_message("etcdserver: too many requests");
@@ -159,9 +161,7 @@ impl From<Error> for Status {
                 UnavailableReason::Busy => TOO_MANY_REQUESTS,
                 UnavailableReason::NoLeader => NO_LEADER,
                 UnavailableReason::Stopping => SERVER_STOPPED,
-                UnavailableReason::StoreFull => {
-                    Code::ResourceExhausted.with_static_message("etcdserver: mvcc: database space exceeded")
-                }
+                UnavailableReason::StoreFull => NO_SPACE,
                 UnavailableReason::TooFewVoters | UnavailableReason::WrongAddress => Code::FailedPrecondition
                     .with_message(format!("{why}. To override this check, use `kv member` with --force")),
                 _ => Code::Unavailable.with_message(why),

@@ -146,8 +146,9 @@ async fn renew(
             // A denial ends the stream only after the permitted renewals are answered.
             Err(failure) => {
                 let outcome = etcd::outcome_of_failure(failure);
-                // A stream waits for a quorum, and outlasts all but its member.
-                if matches!(outcome, Outcome::Unavailable(_) | Outcome::Unknown(_))
+                // A stream waits for a quorum. Only a full member sends its client to another.
+                if let Outcome::Unavailable(why) | Outcome::Unknown(why) = &outcome
+                    && !(why.contains("too full to save") && shared.cluster.plan.may_lack_space())
                     && opened.is_same_process(member)
                     && shared.cluster.has_served_since(member, opened.at)
                 {
