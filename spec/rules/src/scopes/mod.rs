@@ -219,7 +219,7 @@ impl<M: Specified> ScopeOf<M> {
         let restarts = self.restarts.is_none() && !self.restarting.is_empty();
         let ballots: usize = self.elections.iter().map(|count| usize::from(*count)).sum();
         let scripts = self.clients.iter().filter(|client| matches!(client, ClientOf::Script(_))).count();
-        let crashes = self.restarts.filter(|_| !self.restarting.is_empty()).unwrap_or(0);
+        let crashes = if self.restarting.is_empty() { 0 } else { self.restarts.unwrap_or(0) };
         let fewer_crashes = format!("fewer restarts (--crashes {})", crashes / 2);
         // Without clients, one value must be left to decide.
         let values = self.values();

@@ -3,7 +3,7 @@
 //!
 //! | table | key | value |
 //! |---|---|---|
-//! | items | the item's key, from [`RuntimeMachine::key`] | the item, from [`RuntimeMachine::write_item`] |
+//! | items | from [`RuntimeMachine::key`] | from [`RuntimeMachine::write_item`] |
 //! | sessions | slot and position of a session, big-endian | the session |
 //! | sessions | slot, position and sequence number, big-endian | the result of one operation |
 //!

@@ -58,7 +58,9 @@ impl Stream {
         let part = self.in_flight.remove(index);
         let leases = part.leases.clone();
         if leases.iter().any(|lease| self.forbidden.contains(lease)) {
-            self.denied_alone.extend(leases.iter().filter(|_| leases.len() == 1));
+            if let [alone] = leases[..] {
+                self.denied_alone.insert(alone);
+            }
             self.batch.record_denied(part, pieces);
         } else {
             let revision = self.renewed.len() as Revision + 1;
