@@ -6,13 +6,19 @@
 
 mod readings;
 
-use paxos_embed::{Backup, Config, Json, Node, StateMachine};
+use paxos_embed::{Backup, Config, Hosted, Json, Node, StateMachine};
+use paxos_runtime::machine::RuntimeMachine;
 use paxos_runtime::storage::disk::peek_of;
 use readings::{Command, Float, Reading, Readings};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::error::Error;
 use std::path::{Path, PathBuf};
+
+/// Lets `inspect` read a data directory without a node.
+impl RuntimeMachine for Readings<2> {
+    const NAME: &'static str = <Self as Hosted>::NAME;
+}
 
 #[derive(Deserialize)]
 struct Setup {
