@@ -175,14 +175,16 @@ impl<S: StateMachine> Node<S> {
         if self.awaits_disk {
             return Ready::default();
         }
-        let (to_self, released) = take(&mut self.batch.before_save).release();
-        self.own_messages.ready.extend(to_self);
+        let (mut to_self, released) = take(&mut self.batch.before_save).release();
+        self.own_messages.ready.extend(to_self.drain(..));
         let work = if is_probe_due {
             Some(Work::Probe(self.state_awaiting_space()))
         } else {
             let Batch { save, after_save, .. } = take(&mut self.batch);
             save.map(|value| Work::Commit { before: self.stored.clone(), value, waiting: after_save })
         };
+        // Keep the buffer, or each read would allocate several.
+        self.batch.before_save.to_self = to_self;
         self.awaits_disk = work.is_some();
         Ready { released, job: work.map(|work| DiskJob { work, grant: self.grant }) }
     }
