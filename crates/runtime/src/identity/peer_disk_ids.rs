@@ -610,7 +610,7 @@ impl PeerDiskIds {
     }
 
     /// Makes this node expect a new disk at the peer `node`. The peer is refused until
-    /// [`PeerDiskIds::clear`] records its new disk ID.
+    /// its new disk ID is recorded.
     ///
     /// Returns whether this node had a disk ID for the peer. The peer is refused even if there was
     /// none: it may have sent votes to other nodes, and lost those votes with its old disk.

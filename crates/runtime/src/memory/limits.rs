@@ -154,7 +154,7 @@ impl Gauge {
     }
 
     /// Waits until the [system's limit](Gauge::system_limit_bytes) exceeds `bytes`, and then lets
-    /// [`Gauge::check_load`] succeed again. Pass the limit at which loading a node's data failed
+    /// a load of the data succeed again. Pass the limit at which loading a node's data failed
     /// for lack of memory.
     pub async fn wait_until_limit_exceeds(self, bytes: u64) {
         while self.system_limit_bytes() <= bytes {

@@ -91,7 +91,7 @@ pub(super) fn sync(path: &Path) -> io::Result<()> {
 /// Whether any process holds the exclusive lock of the data directory `path`, and so may be writing
 /// to it.
 ///
-/// To find out, this function briefly takes a shared lock. A concurrent call of [`lock`] waits for
+/// To find out, this function briefly takes a shared lock. A concurrent call of `lock` waits for
 /// the shared lock to be released, and does not mistake it for a writer.
 pub fn is_in_use(path: &Path) -> bool {
     let Ok(file) = fs::File::open(path.join(LOCK_FILE)) else { return false };

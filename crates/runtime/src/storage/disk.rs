@@ -267,7 +267,7 @@ fn incompatible_store_error<M: RuntimeMachine>(path: &Path, why: &str) -> Option
 }
 
 impl<M: RuntimeMachine> DiskStore<M> {
-    /// Like [`DiskStore::open_with_options`], with the defaults of a node.
+    /// Like `open_with_options`, with the defaults of a node.
     pub fn open(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
         DiskStore::with_limits(path, cluster, node, bytes_max, Limits::PRODUCTION)
     }

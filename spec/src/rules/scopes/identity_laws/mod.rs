@@ -3,7 +3,7 @@
 //!
 //! The tables of cases change one condition at a time. Here all fields are drawn together, and each
 //! function that a node calls is judged by what it does to the node's record. The laws use their
-//! own definitions, such as [`Called::is_disputed`], and none of the model's.
+//! own definitions, such as `Called::is_disputed`, and none of the model's.
 
 mod admission;
 pub mod case;
