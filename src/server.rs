@@ -9,7 +9,7 @@
 //! compiled again in each binary that awaits it.
 
 use crate::api::http;
-use crate::service::{About, LifecyclePhase, Service};
+use crate::service::{About, LifecyclePhase, Service, StoreOptions};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_runtime::addresses::NodeSockets;
@@ -57,6 +57,15 @@ pub struct Server {
     pub(crate) phase: Option<watch::Receiver<LifecyclePhase>>,
 }
 
+/// All options of a server.
+#[derive(Clone, Debug, Default)]
+pub struct Config {
+    /// The options that a node of any state machine has.
+    pub node: Options,
+    /// The options of the key-value store.
+    pub store: StoreOptions,
+}
+
 /// The contents of a node's open data directory.
 pub struct NodeStorage {
     /// The replica's durable state.
@@ -77,9 +86,9 @@ pub(crate) fn identity_of_joining_node(number: u64, cluster_id: u64) -> NodeIden
 }
 
 impl Server {
-    /// Starts the node with this `identity`, whose options are those of `config.nodes[index]`.
+    /// Starts the node with this `identity`, whose addresses are those of entry `index` of the nodes.
     pub fn start(
-        config: &Options,
+        Config { node: config, store: options }: &Config,
         index: usize,
         identity: NodeIdentity,
         storage: NodeStorage,
@@ -118,7 +127,7 @@ impl Server {
             running.spawn(warn_until_peer_connects(running.peer_disk_ids.clone(), about.node));
         }
         let (stop, stopped) = watch::channel(false);
-        let service = Service::start(&mut running, config, !is_on_loopback, about, metrics, stopped);
+        let service = Service::start(&mut running, config, options, !is_on_loopback, about, metrics, stopped);
         let is_plain = client_ports().find(|it| !it.is_unix).or(unix_socket).is_some_and(|it| it.is_plain);
         let is_encrypted = !is_plain && config.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required);
         let url = match unix_socket {

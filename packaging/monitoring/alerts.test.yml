@@ -67,6 +67,14 @@ tests:
         exp_samples: [{labels: '{job="paxos-bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'paxos_disk_nearly_full{job="paxos-bad"}', values: '1x90'}
+      - {series: 'paxos_disk_nearly_full{job="paxos-good"}', values: '0x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="PaxosDiskNearlyFull",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="paxos-bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'paxos_store_full{job="paxos-bad"}', values: '1x90'}
       - {series: 'paxos_store_full{job="paxos-good"}', values: '0x90'}
     promql_expr_test:

@@ -145,8 +145,8 @@ fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Con
         Some(Command::Mutants { names, simulate: true, .. }) => {
             crate::mutants::simulated::run(catalogue, &names, console)
         }
-        Some(Command::Mutants { names, write, agreement_in, .. }) => {
-            crate::mutants::run(catalogue, &names, write, agreement_in, console)
+        Some(Command::Mutants { names, by, seconds, write, agreement_in, .. }) => {
+            crate::mutants::run(catalogue, &names, &by, seconds, write, agreement_in, console)
         }
     }
 }

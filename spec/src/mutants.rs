@@ -14,6 +14,9 @@
 //! 3. If the scope is small, step 2 is repeated with the state-space reductions turned off. If only
 //!    that run finds the bug, a reduction hides violations.
 //!
+//! A mutant may also name tests of running nodes that must find it (`running.rs`). The mutants in
+//! `tests/faults/mutants/`, which change the runtime or the service, name only such tests.
+//!
 //! The run fails if a mutant goes undetected or violates only other properties. It also fails if a
 //! mutant does not apply or build, or if a check times out. It changes nothing outside of
 //! `target/`, except the matrix in `spec/tables/mutants.md` when asked to.
@@ -23,10 +26,11 @@ mod matrix;
 mod mutant;
 mod patch;
 mod programs;
+pub(crate) mod running;
 pub(crate) mod simulated;
 
 pub use matrix::{BEGIN, END, Row, Seconds};
-pub use mutant::{DIRECTORY, Mutant};
+pub use mutant::{DIRECTORY, Method, Mutant};
 
 use crate::{
     cli::{catalogue::Catalogue, console::Console, nearest::unknown_name_error, runs::in_parallel},
@@ -34,7 +38,7 @@ use crate::{
     report::{RunReport, Verdict, files, properties_with},
 };
 use build_directory::{BuildDirectory, Program};
-use std::{fs, path::Path, sync::mpsc::Sender};
+use std::{collections::BTreeMap, fs, path::Path, sync::mpsc::Sender};
 
 /// The maximum number of mutants that are checked in parallel. Each check takes memory, and most
 /// checks end before they use all processors.
@@ -45,12 +49,14 @@ const CHECKS_MAX: usize = 4;
 pub(crate) fn run(
     catalogue: &dyn Catalogue,
     names: &[String],
+    methods: &[Method],
+    seconds: u64,
     write: bool,
     agreement_in: Option<String>,
     console: &mut Console<'_>,
 ) -> Result<u8, String> {
     let scopes = catalogue.scopes();
-    let mut mutants = mutant::select(catalogue, names, console)?;
+    let mut mutants = mutant::select(catalogue, names, methods, console)?;
     if let Some(scope) = agreement_in {
         catalogue.ensure_judged("agreement", &crate::cli::check::find(&scopes, &scope)?.name, true)?;
         for it in &mut mutants {
@@ -68,26 +74,39 @@ pub(crate) fn run(
     let control = control(&chosen, &small).ok_or("no scope is small: binaries without a mutant cannot be checked")?;
     let build_directory = BuildDirectory::open(console.root)?;
     let began = now();
-    let built = programs::build(&build_directory, &chosen, &control, console)?;
-    build_directory.close()?;
-    let mut rows: Vec<Option<Row>> = chosen.iter().map(|_| None).collect();
-    let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(CHECKS_MAX)).min(chosen.len());
-    let work = |place: usize, ended: &Sender<_>| {
-        let (mutant, built) = chosen.get(place).zip(built.get(place))?;
-        let small = small.contains(&mutant.scope.as_str());
-        let mut row = Row::new(mutant);
-        row.seconds.build = built.seconds;
-        let program = built.program.as_ref().map_err(String::clone);
-        row.failure = program.and_then(|program| refute(&build_directory, program, mutant, small, &mut row)).err();
-        ended.send((place, row)).ok()
-    };
-    in_parallel(threads, work, |ended| {
-        for (count, (place, row)) in ended.into_iter().enumerate() {
-            let _ = writeln!(console.err, "[{}/{}] {}: {}", count + 1, chosen.len(), row.mutant, row.outcome());
-            rows[place] = Some(row);
-        }
-    });
-    let rows: Vec<Row> = rows.into_iter().flatten().collect();
+    let mut rows = Vec::new();
+    for group in chosen.chunk_by(|a, b| a.method == b.method) {
+        let built = programs::build(&build_directory, group, &control, console)?;
+        build_directory.close()?;
+        let is_check = group[0].method == Method::Check;
+        // A test of running nodes uses all processors.
+        let threads_max = if is_check { CHECKS_MAX.min(group.len()) } else { 1 };
+        let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(threads_max));
+        let work = |place: usize, ended: &Sender<_>| {
+            let (mutant, built) = group.get(place).zip(built.get(place))?;
+            let mut row = Row::new(mutant);
+            row.seconds.build = built.seconds;
+            let refuted = built.program.as_ref().map_err(String::clone).and_then(|program| {
+                if is_check {
+                    return refute(&build_directory, program, mutant, small.contains(&mutant.scope.as_str()), &mut row);
+                }
+                let began = now();
+                let found = running::refute(&build_directory, program, mutant, seconds);
+                row.seconds.reduced = began.elapsed().as_secs_f64();
+                found.map(|found| row.found = Some(found))
+            });
+            ended.send((place, Row { failure: refuted.err(), ..row })).ok()
+        };
+        let mut ended_rows = BTreeMap::new();
+        in_parallel(threads, work, |ended| {
+            for (place, row) in ended {
+                let count = rows.len() + ended_rows.len() + 1;
+                let _ = writeln!(console.err, "[{count}/{}] {}: {}", chosen.len(), row.mutant, row.outcome());
+                ended_rows.insert(place, row);
+            }
+        });
+        rows.extend(ended_rows.into_values());
+    }
     console.say(&matrix::text(&rows, began.elapsed().as_secs_f64()));
     let survived = rows.iter().any(|row| row.failure.is_some());
     if write {

@@ -8,7 +8,7 @@ use crate::documentation::{files_below, read};
 use std::collections::BTreeSet;
 
 const MODEL: [&str; 3] = ["model/consensus/src", "model/storage/src", "model/store/src"];
-const NODES: [&str; 3] = ["src", "crates/runtime/src", "crates/embed/src"];
+const NODES: [&str; 4] = ["src", "crates/runtime/src", "crates/machine/src", "crates/embed/src"];
 const CASES: &str = "spec/tests/cases";
 const SCOPES: [&str; 3] = ["spec/src/rules", "spec/rules/src", CASES];
 

@@ -204,12 +204,14 @@ fn every_rule_of_a_replay_has_its_row() {
 
 #[test]
 fn every_name_in_backquotes_exists() {
-    let crates = "agreement client consensus digest embed harness rules runtime simulation spec storage store tests";
+    let crates =
+        "agreement client consensus digest embed harness machine rules runtime simulation spec storage store tests";
     let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
     let programs = set(["docker-compose", "paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
-    // `paxos-model` is a package whose removal the changelog records.
+    // The changelog records the removal of `must-fail` and `paxos-model`.
     let values =
-        set(["abandoned-recovery", "allowed-cn", "github-pages", "new-number", "no-op", "paxos-model", "too-late"]);
+        "abandoned-recovery allowed-cn github-pages must-fail new-number no-op paxos-model round-trip too-late";
+    let values = set(values.split(' '));
     let of_chart = set(["paxos-0", "paxos-1", "paxos-backups", "paxos-bootstrap", "paxos-peer-tls", "paxos-root"]);
     let known =
         [scope_names(), mutant_names(), properties(), packages, programs, values, of_chart, set(replay::names())];

@@ -127,6 +127,12 @@ pub const METRICS: &[Metric] = &[
         "1 if there is no space for values within `store_max_mib`, `--quota-backend-bytes` or the file system. Old \
          revisions and the log don't count",
     ),
+    define_metric(
+        "paxos_disk_nearly_full",
+        Kind::Gauge,
+        "node",
+        "1 if the node has less than 256 MiB of its file system left, and less than a fifth",
+    ),
     define_metric("paxos_memory_full", Kind::Gauge, "node", "1 if puts are rejected for lack of memory"),
     define_metric(
         "paxos_memory_used_bytes",

@@ -8,11 +8,12 @@ use super::serve::{
 };
 use super::signals::SignalHandler;
 use super::started_with::absolute_or_unchanged;
+use crate::StoreOptions;
 use crate::checked_build;
 use crate::first_token;
 use crate::join_command::shell_quote;
 use crate::metrics;
-use crate::server::{Server, Sockets};
+use crate::server::{Config, Server, Sockets};
 use paxos_runtime::options::{NodeConfig, Options, TlsMode, TlsOptions};
 use paxos_runtime::storage::is_in_use;
 use paxos_runtime::tls::authority::{Authority, Wanted};
@@ -98,6 +99,7 @@ impl DevCluster {
     pub async fn run(
         self,
         with_flags: impl Fn(Options) -> Options,
+        options: StoreOptions,
         trace: &TraceFlags,
         overrides: SafetyOverrides,
     ) -> Result<(), String> {
@@ -163,7 +165,15 @@ impl DevCluster {
             }
             servers.push((
                 local_node.number(),
-                start_server(&config, local_node, store, peer_disk_ids, sockets, metrics.clone(), trace)?,
+                start_server(
+                    &Config { node: config.clone(), store: options.clone() },
+                    local_node,
+                    store,
+                    peer_disk_ids,
+                    sockets,
+                    metrics.clone(),
+                    trace,
+                )?,
             ));
         }
         super::files::write(&root.join(NODE_COUNT_FILE), self.nodes.to_string().as_bytes())

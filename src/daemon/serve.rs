@@ -7,7 +7,7 @@ use super::signals::SignalHandler;
 use super::started_with::LastStartOptions;
 use super::{etcd_member, migration, service_manager, spare_bootstrap};
 use crate::metrics;
-use crate::server::{self, NodeStorage, Server};
+use crate::server::{self, Config, NodeStorage, Server};
 use clap::Args;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_runtime::addresses::NodeSockets;
@@ -135,7 +135,7 @@ pub struct DataDirectoryStartPolicy {
 /// read, if any. If the node's store is damaged or reverted, the node neither votes nor serves
 /// clients until its peers have agreed to a repair. It then starts again on a new store.
 pub async fn run_node(
-    config: Options,
+    config: Config,
     file: Option<&Path>,
     local_node: LocalNodeId,
     policy: DataDirectoryStartPolicy,
@@ -148,7 +148,7 @@ pub async fn run_node(
 /// Runs one node like [`run_node`], in a process that already listens for `signals`.
 pub async fn run_node_with_signals(
     mut signals: SignalHandler,
-    mut config: Options,
+    Config { node: mut config, store: options }: Config,
     file: Option<&Path>,
     local_node: LocalNodeId,
     DataDirectoryStartPolicy { requires_init, may_repair }: DataDirectoryStartPolicy,
@@ -184,6 +184,7 @@ pub async fn run_node_with_signals(
         index,
         local_node.number(),
         file.filter(|_| matches!(local_node, LocalNodeId::InFile(_))),
+        options.name_and_peer_urls(local_node.number()),
     );
     loop {
         let memory_limit = config.memory.system_limit_bytes();
@@ -202,8 +203,15 @@ pub async fn run_node_with_signals(
             if requires_init {
                 peer_disk_ids.require_init();
             }
-            let server =
-                start_server(&config, local_node, store, peer_disk_ids, sockets, metrics.clone(), opened_trace)?;
+            let server = start_server(
+                &Config { node: config.clone(), store: options.clone() },
+                local_node,
+                store,
+                peer_disk_ids,
+                sockets,
+                metrics.clone(),
+                opened_trace,
+            )?;
             if service_manager::expects_notifications() {
                 host::spawn(report_leader_to_service_manager(local_node.number(), server.status()));
             }
@@ -250,7 +258,7 @@ pub async fn run_node_with_signals(
             let mut idle = vec![(
                 local_node.number(),
                 start_server(
-                    &config,
+                    &Config { node: config.clone(), store: options.clone() },
                     local_node,
                     empty_store,
                     peer_disk_ids,
@@ -280,7 +288,7 @@ pub async fn run_node_with_signals(
         let mut fenced = vec![(
             local_node.number(),
             start_server(
-                &config,
+                &Config { node: config.clone(), store: options.clone() },
                 local_node,
                 store,
                 peer_disk_ids,
@@ -391,7 +399,7 @@ pub(super) fn open_trace_files(
 /// Starts a node on a store that is already open. The parameter `peer_disk_ids` holds the disk ID
 /// that the node has recorded for each peer.
 pub(super) fn start_server(
-    config: &Options,
+    config: &Config,
     local_node: LocalNodeId,
     store: impl Store<Mvcc>,
     peer_disk_ids: PeerDiskIds,
@@ -400,7 +408,7 @@ pub(super) fn start_server(
     trace: Option<Trace<Mvcc>>,
 ) -> Result<Server, Failure> {
     let identity = match local_node {
-        LocalNodeId::InFile(index) => server::node_identity_from_config(&config.nodes, index),
+        LocalNodeId::InFile(index) => server::node_identity_from_config(&config.node.nodes, index),
         LocalNodeId::Joining { number, cluster_id } => server::identity_of_joining_node(number, cluster_id),
     };
     let storage = NodeStorage { store: Box::new(store), peer_disk_ids };

@@ -7,7 +7,7 @@ use super::backup::{BackupService, serve_backup_pipes};
 use super::migration;
 use super::monitor::{LeaderTracker, Monitor};
 use super::node::{About, INTERNAL_OPERATION_TIMEOUT, Node, NodeEnvironment};
-use super::request::{Caller, Context, Error, Identity};
+use super::request::{Caller, Context, Error, Identity, StoreOptions};
 use super::store::Store;
 use super::upkeep::leases::{self, Timers};
 use super::upkeep::{history, labels, quotas};
@@ -63,13 +63,14 @@ fn maintain_store(
     node: NodeHandle<Mvcc>,
     timers: Timers,
     config: &Options,
+    options: &StoreOptions,
     number: u64,
 ) -> impl Future<Output = ()> + use<> {
     let limits = config.limits();
-    let own_limits = config.own_limits;
-    let labels = config.serving.labels.clone();
+    let own_limits = options.own_limits;
+    let labels = options.labels.clone();
     let store_bytes_max = (config.store_max_mib as u64) << 20;
-    let policy = history::CompactionPolicy::new(Some(number), config.serving.history_retention, store_bytes_max);
+    let policy = history::CompactionPolicy::new(Some(number), options.history_retention, store_bytes_max);
     async move {
         tokio::join!(
             leases::run_lease_expiry(&node, &timers),
@@ -91,16 +92,18 @@ impl Service {
     pub(crate) fn start(
         running: &mut Running<Mvcc>,
         config: &Options,
+        options: &StoreOptions,
         is_exposed: bool,
         about: About,
         metrics: PrometheusHandle,
         stop: watch::Receiver<bool>,
     ) -> Service {
         let lease_timers = Timers::default();
-        running.spawn(maintain_store(running.node.clone(), lease_timers.clone(), config, about.node));
-        let environment = NodeEnvironment::from_running(running, config, is_exposed);
+        running.spawn(maintain_store(running.node.clone(), lease_timers.clone(), config, options, about.node));
+        let environment = NodeEnvironment::from_running(running, config, options, is_exposed);
         let node = Node::new(running.node.clone(), about, environment, stop);
         let service = Service::from_node(node, lease_timers, metrics, config);
+        running.spawn(service.node.clone().serve_delegations());
         running.spawn(migration::log_effects_of_raise(service.node.clone()));
         service.auth.set_has_pending_token(first_token::is_enforcement_pending(&service.node.about.data));
         running.spawn(first_token::watch_token_file(service.users.clone()));
@@ -108,7 +111,7 @@ impl Service {
         if !host::is_simulated() {
             running.spawn(serve_backup_pipes(service.backups.clone()));
         }
-        if config.serving.root_password.is_some() {
+        if options.root_password.is_some() {
             running.spawn(service.client_gate.clone().enable_authentication_and_open(service.users.clone()));
         } else if is_exposed && !service.node.deployment.demands_certificates {
             running.spawn(service.users.clone().warn_if_access_control_is_off());
@@ -129,7 +132,7 @@ impl Service {
             users: Arc::new(UserAdmin::new(node.clone(), auth.clone(), store.clone(), audit.clone())),
             monitor: Arc::new(Monitor::new(node.clone(), auth.clone(), store.clone(), watches.clone(), metrics)),
             leader: Arc::new(LeaderTracker::new(node.status().clone(), node.health_samples().clone())),
-            client_gate: AuthenticationStartupGate::new(&node.deployment.serving),
+            client_gate: AuthenticationStartupGate::new(&node.deployment.store),
             default_timeout: DefaultTimeout::from_options(config),
             etcd_timeout: DefaultTimeout::for_etcd_api(config),
             store,
@@ -240,12 +243,12 @@ impl Service {
     /// Returns the host names that are allowed in HTTP requests without TLS. An empty list allows
     /// any host.
     pub(crate) fn allowed_http_hosts(&self) -> &[String] {
-        &self.node.deployment.serving.allowed_http_hosts
+        &self.node.deployment.store.allowed_http_hosts
     }
 
     /// Returns the names that the operator has given this node, besides the members' addresses.
     pub(crate) fn host_aliases(&self) -> &[String] {
-        &self.node.deployment.serving.host_aliases
+        &self.node.deployment.store.host_aliases
     }
 
     /// Returns the read consistency for an RPC that etcd answers from the member's local state. It

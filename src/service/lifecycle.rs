@@ -48,7 +48,7 @@ async fn wait_until_serving(node: &Arc<Node>) {
     seed::wait_until_ready_for_clients(node).await;
     let mut status = node.status().clone();
     let mut first_read = None;
-    let labels = node.deployment.serving.labels.iter();
+    let labels = node.deployment.store.labels.iter();
     let own_labels =
         Vec::from_iter(labels.filter(|it| it.node == node.about.node && it.kind != MemberLabelKind::PeerUrls));
     loop {

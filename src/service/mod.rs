@@ -57,6 +57,7 @@ pub use admin::{first_token, join_command};
 pub use assembly::Service;
 pub use backup::etcd_snapshot;
 pub use backup::format as backup_format;
+pub use backup::restore_size;
 pub(crate) use backup::{
     BackupFormat, BackupSource, RestoreBatchResult, permissions_required_for_restore, revision_jump,
 };
@@ -75,11 +76,14 @@ pub(crate) use request::{
     Caller, Context, Error, IdempotencyKey, Identity, Key, RejectionReason, SessionOperationId, UnavailableReason,
     UnknownOutcomeReason, UserChangeOutcome, VersionCondition, WithRevision, WriteRequest, WriteResult,
 };
+pub(crate) use request::{PasswordLogin, tokens};
+pub use request::{RequestLimitOverrides, StoreOptions, WATCH_PROGRESS};
 #[cfg(test)]
 pub(crate) use store::KEYS_PER_PAGE;
 pub(crate) use store::{
     DeferredRecords, InMemoryPages, KeyReadResult, MemoryHeldByResponse, PageIterator, PagedRecords,
 };
 pub(crate) use watch::{
-    EventOptions, PolledEvents, ReadBarrierPosition, SharedPollResult, WatchGroup, WatchPollResult, Watcher,
+    EventOptions, PolledEvents, ReadBarrierPosition, SharedPollResult, WatchArrival, WatchGroup, WatchPollResult,
+    Watcher,
 };

@@ -4,6 +4,7 @@
 use super::node::{Node, NodeEnvironment};
 use super::request::Credentials;
 use super::*;
+use crate::service::request::tokens::hash;
 use crate::service::upkeep::leases::Timers;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -15,7 +16,6 @@ use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::message::Act;
 use paxos_runtime::MessageOf;
 use paxos_runtime::cluster::Member;
-use paxos_runtime::machine::tokens::hash;
 use paxos_runtime::node::WaitMode;
 use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{self, NodeHandle, Peers, Settings};

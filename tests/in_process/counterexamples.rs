@@ -2,7 +2,7 @@
 //! of them in a mutant, a copy of the code with a deliberate bug. The real nodes must reproduce
 //! every step except the last, in which the mutant misbehaved.
 //!
-//! `cargo must-fail --by round-trip` writes new counterexamples below `target/faults/`, and
+//! `check mutants --by round-trip` writes new counterexamples below `target/faults/`, and
 //! shows that nodes built from the mutants do reproduce the last step.
 
 use paxos_consensus::replica::Timer;

@@ -2,6 +2,7 @@
 
 use paxos_embed::{Hosted, NodeState, StateMachine};
 use paxos_simulation::Cluster;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -131,4 +132,48 @@ async fn a_single_node_needs_no_real_time_to_start() {
     assert_eq!(cluster.handle(0).write(1).await, Ok(1));
     sleep(Duration::from_secs(600)).await;
     assert_eq!(cluster.handle(0).write(1).await, Ok(2));
+}
+
+type TimedAnswer = (Duration, Option<u64>);
+
+/// Lets three clients add 1 during faults. Returns the faults, the answers, and the sum.
+fn run_with_random_faults(seed: u64) -> (Vec<String>, Vec<TimedAnswer>, u64) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    runtime.block_on(async {
+        let cluster = Cluster::<Sum>::start_seeded(3, seed, |config| config.options.snapshot_every = 16).await;
+        let began = Instant::now();
+        let lasts = Duration::from_secs(40);
+        let client = async |node| {
+            let mut answers = Vec::new();
+            while began.elapsed() < lasts {
+                if let Some(handle) = cluster.try_handle(node) {
+                    let answer = cluster.spawn(async move { handle.write(1).await.ok() }).await.unwrap();
+                    answers.push((began.elapsed(), answer));
+                }
+                sleep(Duration::from_millis(100)).await;
+            }
+            answers
+        };
+        let (faults, a, b, c) = tokio::join!(cluster.random_faults(lasts), client(0), client(1), client(2));
+        sleep(ELECTION_TIME).await;
+        let sum = cluster.handle(cluster.leader().await).read(()).await.unwrap();
+        (faults, [a, b, c].concat(), sum)
+    })
+}
+
+#[test]
+fn a_seed_repeats_its_faults_and_answers() {
+    let runs = [1, 2, 3].map(|seed| {
+        let run = run_with_random_faults(seed);
+        assert!(run == run_with_random_faults(seed), "seed {seed} does not repeat");
+        run
+    });
+    assert!(runs[0].0 != runs[1].0 && runs[0].1 != runs[1].1);
+    for (faults, answers, sum) in runs {
+        assert!(["kill", "partition", "pause", "disk"].iter().all(|kind| faults.concat().contains(kind)), "{faults:?}");
+        let done = BTreeSet::from_iter(answers.iter().filter_map(|(_, sum)| *sum));
+        assert_eq!(done.len(), answers.iter().filter(|(_, sum)| sum.is_some()).count(), "two writes have one sum");
+        assert!(done.len() > 50 && done.len() < answers.len(), "{} of {} are done", done.len(), answers.len());
+        assert!((done.len()..=answers.len()).contains(&(sum as usize)) && done.last() <= Some(&sum), "{sum}");
+    }
 }

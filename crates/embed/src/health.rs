@@ -138,6 +138,7 @@ impl<M: Hosted> HealthMonitor<M> {
 
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::select! {
+            biased;
             final_state = self.publish_health_until_node_ends() => self.stop_and_publish_final_state(final_state).await,
             never = self.discard_stored_replies() => match never {},
         }

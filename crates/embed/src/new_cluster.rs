@@ -22,6 +22,7 @@ use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::cluster::recovery::{OldStore, RETIREMENT_MARKER_FILE};
 use paxos_runtime::cluster::retirement::write_retirement_marker;
+use paxos_runtime::host;
 use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::location::{
     check_can_create_store, check_no_broken_link, check_writable_directory, is_read_only,
@@ -136,9 +137,9 @@ impl<M: Hosted> Node<M> {
             .as_ref()
             .map_or((config.full_cluster_name::<M>(), 0), |old| (old.identity.cluster.clone(), old.identity.node));
         let ticket = Ticket {
-            cluster: lineage::recovered_cluster_name(&name, rand::random()),
+            cluster: lineage::recovered_cluster_name(&name, host::random()),
             machine: M::NAME.into(),
-            cluster_id: rand::random::<u64>().max(1),
+            cluster_id: host::random::<u64>().max(1),
             number,
             address: address.into(),
             hosts: Default::default(),

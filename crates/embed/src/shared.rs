@@ -176,7 +176,7 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
     /// such a command until a quorum has reported enough free disk space. Otherwise it could
     /// propose a command that no quorum can store, which would also block all later deletes.
     fn adds_data(command: &Self::Command) -> bool {
-        Self::brings_values(command)
+        M::brings_values(&command.command)
     }
 
     /// Returns whether the state is small enough to be worth a snapshot after the given number of
@@ -245,6 +245,7 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
 }
 
 impl<M: Hosted> RuntimeMachine for SharedMachine<M> {
+    type Gauges = ();
     const NAME: &'static str = M::NAME;
     const VERSION: u32 = M::VERSION;
     const NESTING_MAX: usize = M::NESTING_MAX;
@@ -262,7 +263,6 @@ impl<M: Hosted> RuntimeMachine for SharedMachine<M> {
     }
 
     forward! {
-        fn brings_values(sized: &Self::Command) -> bool = M::brings_values(&sized.command);
         fn is_urgent(sized: &Self::Command) -> bool = M::is_urgent(&sized.command);
         fn memory(sized: &Self::Command) -> usize = Self::cached_command_sizes(sized).in_memory;
         fn key(place: &M::Place) -> Option<Cow<'_, [u8]>> = Some(M::key(place));

@@ -9,7 +9,6 @@
 #![allow(clippy::disallowed_types, reason = "commands name files")]
 
 use crate::options::{Options, TlsMode};
-use paxos_store::MemberLabelKind;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -79,15 +78,21 @@ impl NodeSetup {
     }
 
     /// Returns the setup of node `node`, whose options are `config.nodes[index]`. `file` is the
-    /// configuration file that lists the node.
-    pub fn from_options(config: &Options, index: usize, node: u64, file: Option<&Path>) -> NodeSetup {
+    /// configuration file that lists the node. `etcd` is its name and its peer URLs, if it runs as
+    /// `paxos-etcd`.
+    pub fn from_options(
+        config: &Options,
+        index: usize,
+        node: u64,
+        file: Option<&Path>,
+        etcd: Option<(&str, &str)>,
+    ) -> NodeSetup {
         let node_options = &config.nodes[index];
         let serving = &config.serving;
         let absolute = |path: &Path| {
             std::path::absolute(path).as_deref().unwrap_or(path).components().as_path().display().to_string()
         };
-        let label = |kind| serving.labels.iter().find(|it| (it.node, it.kind) == (node, kind)).map(|it| &*it.text);
-        let etcd = label(MemberLabelKind::Name).zip(label(MemberLabelKind::PeerUrls)).map(|(name, urls)| {
+        let etcd = etcd.map(|(name, urls)| {
             // `urls` are the peer URLs with which the member first started. The node may have moved
             // to another address since then.
             let current_url = format!("{}://{}", urls.split(':').next().unwrap_or_default(), node_options.rpc);

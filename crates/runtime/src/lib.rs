@@ -42,7 +42,7 @@ pub const RESTORE_MAX: usize = 32;
 pub const TIMEOUT_MS_MAX: u32 = 600_000;
 
 /// The default state machine of this crate's generic types: [`Kv`], the key-value store of feature
-/// levels 0 and 1. The binaries replicate [`Mvcc`](paxos_store::Mvcc) instead, and pass it as
+/// levels 0 and 1. The binaries replicate `Mvcc` instead, and pass it as
 /// an explicit type argument. The module [`machine`] explains how a node runs a state machine of
 /// your own.
 // The public functions that are specific to `Kv` are `#[inline]`. The node's generic code is

@@ -3,6 +3,7 @@
 //! The nodes run the code that ships. Their links, their clock and the duration of their disk
 //! writes are simulated, and their files are in a temporary directory. Use [`Cluster`] in a test
 //! with `#[tokio::test(start_paused = true)]`: the clock then jumps ahead whenever all tasks wait.
+//! A seed determines all that the cluster does, so a failed run can be repeated.
 //!
 //! The guide, `docs/library.md` in the repository, has an example.
 
@@ -12,8 +13,13 @@ mod cluster;
 mod congestion;
 mod connection;
 mod datagram;
+mod faults;
 mod machine;
 mod network;
+#[doc(hidden)]
+pub mod plan;
+#[doc(hidden)]
+pub mod random;
 
 pub use cluster::Cluster;
 #[doc(hidden)]

@@ -19,6 +19,8 @@ use tokio::time::Instant;
 
 /// The free space of a disk whose size is not limited.
 const AMPLE_FREE_BYTES: u64 = 1 << 40;
+/// The wall clock when a network is created: 1 January 2030.
+const UNIX_TIME_AT_START: Duration = Duration::from_secs(1_893_456_000);
 /// A checkpoint takes as long as this many commits.
 const COMMITS_PER_CHECKPOINT: u32 = 20;
 /// How long work on a blocking thread takes.
@@ -220,6 +222,14 @@ impl Host for Machine {
             Work::Checkpoint => hang + COMMITS_PER_CHECKPOINT * self.network.random_duration(&commit_time),
             Work::Blocking => self.network.random_duration(&BLOCKING_WORK_TIME),
         }
+    }
+
+    fn random(&self) -> u64 {
+        self.network.random()
+    }
+
+    fn unix_time(&self) -> Duration {
+        UNIX_TIME_AT_START + self.network.elapsed()
     }
 
     fn free_disk_bytes(&self, _: &Path) -> u64 {

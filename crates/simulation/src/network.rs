@@ -217,6 +217,19 @@ impl Network {
         self.0.lock().digest.finish()
     }
 
+    pub(crate) fn default_link(&self) -> Link {
+        self.0.lock().default_link
+    }
+
+    pub(crate) fn random(&self) -> u64 {
+        self.0.lock().random.random()
+    }
+
+    /// Returns the time since the network was created.
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.0.lock().started_at.elapsed()
+    }
+
     pub(crate) fn random_duration(&self, range: &Range<Duration>) -> Duration {
         if range.is_empty() { range.start } else { self.0.lock().random.random_range(range.clone()) }
     }

@@ -96,6 +96,8 @@ pub(super) struct Keyspace {
     pub(super) deleted: OrdMap<Bytes, u64>,
     latest: OrdMap<Bytes, LatestRecord>,
     tombstones_by_ver: OrdSet<(u64, Bytes)>,
+    /// The total length of the keys in `deleted`.
+    pub(super) tombstone_key_bytes: u64,
     keys_attached_to_lease: OrdMap<LeaseId, OrdSet<Bytes>>,
     /// The number and the total size of the keys in `latest` that are not deleted.
     pub(super) totals: KeyCountAndSize,
@@ -462,6 +464,7 @@ impl Keyspace {
         // Look the key up first, because `remove` copies tree nodes even if the key is absent.
         if let Some(before) = self.deleted.get(key).copied() {
             self.deleted.remove(key);
+            self.tombstone_key_bytes -= key.len() as u64;
             self.tombstones_by_ver.remove(&(before, key.clone()));
         }
         if let Some(ver) = ver {
@@ -470,7 +473,9 @@ impl Keyspace {
     }
 
     pub(super) fn insert_tombstone(&mut self, key: Bytes, ver: u64) {
-        self.deleted.insert(key.clone(), ver);
+        if self.deleted.insert(key.clone(), ver).is_none() {
+            self.tombstone_key_bytes += key.len() as u64;
+        }
         self.tombstones_by_ver.insert((ver, key));
     }
 
@@ -484,6 +489,12 @@ impl Keyspace {
     /// remembered.
     pub(super) fn tombstone_count(&self) -> usize {
         self.base.tombstones() + self.deleted.len()
+    }
+
+    /// Returns the keys of the tombstones that [`Keyspace::garbage_collect_tombstones`] may remove,
+    /// in its order. Leaves out those in `base`.
+    pub(super) fn collectable_tombstones(&self) -> impl Iterator<Item = &Bytes> {
+        self.tombstones_by_ver.iter().take_while(|(ver, _)| *ver <= FLOOR_MAX).map(|(_, key)| key)
     }
 
     /// Removes tombstones, those with the lowest version ([`Record::ver`]) first, until at most

@@ -41,6 +41,12 @@ pub fn lock_holder_query(name: &[u8]) -> Range {
     }
 }
 
+/// Whether an observer, which has read `holder` at revision `read_at`, must read the holder again
+/// at the revision of `event`. That is a change of one of the [`contender_keys`].
+pub fn may_change_holder(holder: Option<&Record>, read_at: Revision, event: &Record) -> bool {
+    event.mod_revision > read_at && holder.is_none_or(|holder| holder.key == event.key)
+}
+
 /// Builds a transaction that runs `operation` only if a field of `key` equals `target`.
 fn txn_if_equal(key: &Bytes, target: Target, operation: Operation) -> Txn {
     let compare = Compare { keys: KeyRange::one(key.clone()), relation: Relation::Equal, target };

@@ -30,6 +30,34 @@ pub struct Cursor {
     pub wants_puts: bool,
     /// Whether deletions are events. The default is true.
     pub wants_deletions: bool,
+    /// The compaction that had happened when the watch began. The watch sees nothing that this
+    /// one has removed. It may still get the events that later ones remove.
+    pub(super) compacted: Revision,
+}
+
+/// What decides where a watch begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct WatchStart {
+    /// The first revision that the client asks for, or 0 for "from now".
+    pub requested: Revision,
+    /// The node's revision when it read the request, unless the node had yet to catch up.
+    pub at_request: Option<Revision>,
+    /// The revision that the leader has reported since the request, if the node has asked.
+    pub of_leader: Option<Revision>,
+    /// The node's revision when a read barrier passed that began after the request.
+    pub at_barrier: Revision,
+}
+
+impl WatchStart {
+    /// The revision at which the watch is created. A watch "from now" begins after it.
+    ///
+    /// etcd creates a watch at once, so its clients write without waiting for the response. The
+    /// watch must show those writes, however long its barrier takes. And a lagging node may have
+    /// applied much later writes when the barrier passes.
+    pub fn created(self) -> Revision {
+        let confirmed = self.at_barrier.min(self.of_leader.unwrap_or(Revision::MAX));
+        if self.requested > 0 { confirmed } else { self.at_request.unwrap_or(confirmed) }
+    }
 }
 
 impl Cursor {
@@ -72,7 +100,23 @@ impl Mvcc {
     /// the watch begins after the current revision.
     pub fn watch(&self, keys: KeyRange, start: Revision) -> Cursor {
         let next = if start > 0 { start } else { self.revision() + 1 };
-        Cursor { keys, next, wants_previous: true, wants_puts: true, wants_deletions: true }
+        let compacted = self.compacted();
+        Cursor { keys, next, wants_previous: true, wants_puts: true, wants_deletions: true, compacted }
+    }
+
+    /// Like [`Mvcc::watch`], in a state that has passed the barrier of `start`. A watch that asked
+    /// only for revisions that the node had yet to apply is older than any compaction of them.
+    pub fn watch_from(&self, keys: KeyRange, start: WatchStart) -> Cursor {
+        let next = if start.requested > 0 { start.requested } else { start.created() + 1 };
+        let cursor = self.watch(keys, next);
+        let may_be_past = start.requested > 0 && start.at_request.is_none_or(|revision| next <= revision);
+        if may_be_past { cursor } else { Cursor { compacted: Revision::MIN, ..cursor } }
+    }
+
+    /// Fails unless `caller` may watch the keys of `cursor` in this state.
+    pub fn authorize_watch(&self, caller: &Caller, cursor: &Cursor) -> Result<(), Error> {
+        self.require_revisions()?;
+        self.authorize(caller, &Required::Read(cursor.keys.clone()))
     }
 
     /// Returns the events that follow `cursor`, after checking that `caller` may read the watched
@@ -91,21 +135,19 @@ impl Mvcc {
         budget: usize,
         events_max: usize,
     ) -> Result<Batch, Error> {
-        self.poll_with_lookup(caller, cursor, budget, events_max, |_| Lookup::scan_all(&self.keyspace))
+        self.authorize_watch(caller, cursor)?;
+        self.read_events(cursor, budget, events_max, |_| Lookup::scan_all(&self.keyspace))
     }
 
-    /// Like [`Mvcc::poll_with_event_limit`], but skips records with the help of `look_up`: see
-    /// [`candidates`].
-    pub(super) fn poll_with_lookup(
+    /// Like [`Mvcc::poll_with_event_limit`] for a caller that is authorized. Skips records with the
+    /// help of `look_up`: see [`candidates`].
+    pub(super) fn read_events(
         &self,
-        caller: &Caller,
         cursor: &Cursor,
         budget: usize,
         events_max: usize,
         look_up: impl FnMut(Position) -> Lookup,
     ) -> Result<Batch, Error> {
-        self.require_revisions()?;
-        self.authorize(caller, &Required::Read(cursor.keys.clone()))?;
         if cursor.next < self.compacted() {
             return Err(Error::Compacted(self.compacted()));
         }

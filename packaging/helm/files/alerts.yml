@@ -56,6 +56,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses values."
           description: "Delete keys, free space on its file system, or raise `store_max_mib`."
+      - alert: PaxosDiskNearlyFull
+        expr: paxos_disk_nearly_full == 1 unless paxos_store_full == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The file system of {{ $labels.instance }} is nearly full."
+          description: "Free space on it, or the node will soon refuse values."
       - alert: PaxosMemoryFull
         expr: paxos_memory_full == 1
         labels: {severity: critical}

@@ -2,7 +2,7 @@
 //!
 //! The mutants of this workspace are find-and-replace edits in TOML files (`table.rs`). A user may
 //! also give one as a unified diff (`diff.rs`). [`MutantWorkspace`] is the build directory in which
-//! `check mutants` and `must_fail` compile the changed sources.
+//! `check mutants` compiles the changed sources.
 
 #![forbid(unsafe_code)]
 

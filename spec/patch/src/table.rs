@@ -31,7 +31,7 @@ pub struct Entry {
     /// The path of the TOML file that defines the mutant, relative to the workspace root.
     #[serde(skip)]
     pub table: PathBuf,
-    /// The mutant's name, which is unique within its directory.
+    /// The mutant's name, which is unique.
     pub name: String,
     /// A one-line description of the bug.
     pub bug: String,
@@ -48,12 +48,15 @@ pub struct Entry {
     /// Whether the model checker checks only `property`, and ignores all other properties.
     #[serde(default)]
     pub alone: bool,
-    /// The text that is expected in the failure report when the `must_fail` tool runs the fault
-    /// tests on a node built with this mutant.
-    pub verdict: Option<String>,
-    /// The test with which the `must_fail` tool tries to detect this mutant. If it is `None`, the
-    /// tool runs its usual fault injection.
-    pub run: Option<Run>,
+    /// Present if the simulator must find the bug.
+    pub simulation: Option<Expected>,
+    /// Present if real nodes under faults must show the bug.
+    pub soak: Option<Expected>,
+    /// Present if real nodes must show the bug while their cluster moves.
+    pub moves: Option<Expected>,
+    /// Present if the loop of real nodes must repeat the checker's counterexample.
+    #[serde(rename = "round-trip")]
+    pub round_trip: Option<Expected>,
     /// The mutant's edits; there is at least one. If the TOML file gives `find` and `replace`
     /// directly in the `[[mutant]]` section, `read_mutant_table` moves them here.
     #[serde(default, rename = "edit")]
@@ -62,17 +65,14 @@ pub struct Entry {
     replace: Option<String>,
 }
 
-/// A test that changes the members of a cluster. The `must_fail` tool, which checks that the fault
-/// tests detect each mutant, can run it instead of the usual fault injection.
-#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "lowercase")]
-pub enum Run {
-    /// A test in which the cluster's membership moves to other nodes.
-    Moves,
-    /// A test in which nodes lose their disks.
-    Accidents,
-    /// Only the simulator.
-    Simulation,
+/// How a test of running nodes must fail with a mutant.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(default, deny_unknown_fields)]
+pub struct Expected {
+    /// Text that the failure must contain. If it is empty, any failure counts.
+    pub verdict: String,
+    /// An option that narrows the test, for a bug that is too rare without it.
+    pub option: Option<String>,
 }
 
 /// One replacement in a source file.
@@ -89,9 +89,16 @@ pub struct Edit {
 /// Reads the mutants of all TOML files below `directory` of the workspace at `root`, sorted by
 /// name.
 pub fn read_all_mutant_tables(root: &Path, directory: &str) -> Result<Vec<Entry>, String> {
+    read_mutant_tables(root, &[directory])
+}
+
+/// Like [`read_all_mutant_tables`], for several directories. A name must be unique among them all.
+pub fn read_mutant_tables(root: &Path, directories: &[&str]) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
-    for table in list_files_recursively(root, Path::new(directory))?.iter().filter(|file| is_mutant_table_file(file)) {
-        entries.extend(read_mutant_table(root, table)?);
+    for directory in directories {
+        for table in list_files_recursively(root, Path::new(directory))?.iter().filter(|it| is_mutant_table_file(it)) {
+            entries.extend(read_mutant_table(root, table)?);
+        }
     }
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     match entries.windows(2).find(|pair| pair[0].name == pair[1].name) {

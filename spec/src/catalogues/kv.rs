@@ -31,7 +31,9 @@ impl Collection for Scopes {
     }
 
     fn unlisted() -> impl Iterator<Item = Box<dyn Catalogue>> {
-        boxed(ORIGINALS).chain(boxed(story_scopes().map(|scope| Single { scope, search: compiled })))
+        boxed(ORIGINALS)
+            .chain(boxed(story_scopes().map(|scope| Single { scope, search: compiled })))
+            .chain(boxed([paxos_rules::store::nodes::of_single_steps()]))
     }
 
     fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {

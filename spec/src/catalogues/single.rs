@@ -120,7 +120,8 @@ impl Catalogue for StandaloneScope {
         let (ui, model) =
             self.ui().ok_or(format!("it is not a state search, but checks `{property}` case by case (\"{what}\")"))?;
         let unexercised = Box::new(move || model.iter().flat_map(|model| model.unexercised()).collect());
-        Ok(Box::new(BesideStateright { walk: None, ui, unexercised }))
+        let walk = paxos_rules::store::nodes::find(self.name).map(|scope| Box::new(scope) as _);
+        Ok(Box::new(BesideStateright { walk, ui, unexercised }))
     }
 
     fn bounds(&self, _: &str) -> String {

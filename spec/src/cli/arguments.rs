@@ -2,6 +2,7 @@
 
 use super::subject::ScopeOptions;
 use crate::explorer::ADDRESS;
+use crate::mutants::{Method, running::SEARCH_SECONDS};
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
@@ -185,12 +186,19 @@ pub(super) enum Command {
     Run(Box<CustomScopeArguments>),
     /// Print the shortest counterexamples for this project's original Go implementation
     Original,
-    /// Put each known bug of spec/mutants into a copy of the sources, and fail unless it is found
+    /// Put each known bug into a copy of the sources, and fail unless it is found
     Mutants {
         /// Names of mutants, or paths of patch files [default: all mutants]. A patch without a
         /// header is checked in the default scopes
         #[arg(value_name = "NAME")]
         names: Vec<String>,
+        /// The tests that must find the mutants [default: check, or the cheapest test of each named
+        /// mutant]
+        #[arg(long, value_name = "TEST", value_delimiter = ',', conflicts_with_all = ["write", "simulate", "agreement_in"])]
+        by: Vec<Method>,
+        /// How long a test of running nodes searches for each mutant
+        #[arg(long, value_name = "N", default_value_t = SEARCH_SECONDS, allow_negative_numbers = true, value_parser = at_least_one)]
+        seconds: u64,
         /// Write the table of results to spec/tables/mutants.md
         #[arg(long, conflicts_with = "names")]
         write: bool,

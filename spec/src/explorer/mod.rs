@@ -32,6 +32,7 @@ mod identity;
 mod level_2;
 mod mermaid;
 mod moment;
+mod nodes;
 pub(crate) mod original;
 pub(crate) mod properties;
 mod script;

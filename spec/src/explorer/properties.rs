@@ -113,7 +113,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "settings-as-specified" => "Changes of members and settings do what a simple reference model does.",
         "machine-as-specified" => "The key-value store does what a naive one does, for each command in each state.",
         "store-as-specified" => "The store with revisions replies, reads and watches as a naive one does.",
-        "runs-keep-all-rules" => "Long random runs with all features violate no property of replicas.",
+        "runs-keep-all-rules" => "No step of any run violates a property of replicas or of whole nodes.",
         "same-when-wide" => "A node acts on numbers of 61 bits as it does on small ones.",
         "same-before-migration" => "Below feature level 2, the store matches the one without revisions byte for byte.",
         "differing-state-stops" => "A node stops if and only if its state differs from that of a majority.",

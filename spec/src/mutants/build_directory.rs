@@ -1,6 +1,6 @@
-//! Builds the checker with mutants applied, in a copy of the workspace, and runs it.
+//! Builds programs with mutants applied, in a copy of the workspace, and runs the checker.
 
-use super::Mutant;
+use super::{Method, Mutant};
 use crate::report::{RunReport, files};
 use mutant_patch::joined::SWITCH;
 use mutant_patch::{Change, run};
@@ -34,10 +34,13 @@ pub(super) struct BuildDirectory {
 /// executable that was built for a single mutant ignores the number.
 #[derive(Clone)]
 pub(super) struct Program {
+    /// For any method but the check, this is a directory with that method's executables.
     pub(super) path: PathBuf,
     /// The program of the tests in `spec/tests/`, if one of its mutants names a test.
     pub(super) tests: Option<PathBuf>,
     pub(super) number: usize,
+    /// Whether the number 0 switches the mutant off.
+    pub(super) is_joined: bool,
 }
 
 impl BuildDirectory {
@@ -54,6 +57,14 @@ impl BuildDirectory {
         self.sources.restore()
     }
 
+    pub(super) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    pub(super) fn copy(&self) -> &Path {
+        self.sources.copy()
+    }
+
     /// The files that a mutant changes; at least one.
     pub(super) fn changes(&self, mutant: &Mutant) -> Result<Vec<Change>, String> {
         mutant.changes(&self.root)
@@ -63,7 +74,7 @@ impl BuildDirectory {
     /// `number`.
     pub(super) fn make(&self, mutant: &Mutant, number: usize) -> Result<Program, String> {
         self.sources.restore_and_apply_changes(&self.changes(mutant)?)?;
-        self.build(number, mutant.test.is_some())
+        self.build(number, mutant.method, mutant.test.is_some())
     }
 
     /// Builds the checker with `files` replacing the workspace's files of the same paths. The
@@ -72,12 +83,13 @@ impl BuildDirectory {
         &self,
         files: &BTreeMap<PathBuf, String>,
         number: usize,
+        method: Method,
         with_tests: bool,
     ) -> Result<Program, String> {
         self.sources.restore()?;
         let write = |(file, text): (&PathBuf, &String)| fs::write(self.sources.copy().join(file), text);
         files.iter().try_for_each(write).map_err(|error| format!("cannot write the joined mutants: {error}"))?;
-        self.build(number, with_tests)
+        Ok(Program { is_joined: true, ..self.build(number, method, with_tests)? })
     }
 
     /// The text of a file of the workspace.
@@ -86,8 +98,16 @@ impl BuildDirectory {
     }
 
     /// Builds the checker in the copy, and saves the executable as `check-N`, where N is `number`.
-    fn build(&self, number: usize, with_tests: bool) -> Result<Program, String> {
-        let built = self.sources.build(&["check"], &[]).map_err(|why| format!("the check does not build: {why}"))?;
+    fn build(&self, number: usize, method: Method, with_tests: bool) -> Result<Program, String> {
+        let binaries = method.binaries();
+        let what = if method == Method::Check { "the check" } else { binaries[0] };
+        let built = self.sources.build(binaries, &[]).map_err(|why| format!("{what} does not build: {why}"))?;
+        if method != Method::Check {
+            let path = self.checks.join(format!("{what}-{number}"));
+            fs::create_dir_all(&path).map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+            binaries.iter().try_for_each(|binary| copy_executable(&built.join(binary), &path.join(binary)))?;
+            return Ok(Program { path, tests: None, number, is_joined: false });
+        }
         let suffix = std::env::consts::EXE_SUFFIX;
         let path = self.checks.join(format!("check-{number}{suffix}"));
         copy_executable(&built.join(format!("check{suffix}")), &path)
@@ -97,7 +117,7 @@ impl BuildDirectory {
             let built = self.sources.build_test("spec").map_err(|why| format!("the tests do not build: {why}"))?;
             copy_executable(&built, tests).map_err(|error| format!("cannot copy the tests: {error}"))?;
         }
-        Ok(Program { path, tests, number })
+        Ok(Program { path, tests, number, is_joined: false })
     }
 
     /// Whether the tests with these `names` pass. A name that no test has counts as a pass.

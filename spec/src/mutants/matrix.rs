@@ -1,6 +1,6 @@
 //! Prints the kill matrix, which says for each mutant how it was refuted, as text and as Markdown.
 
-use super::Mutant;
+use super::{Method, Mutant};
 use crate::report::table::{aligned, duration, thousands};
 
 /// The file that contains the matrix.
@@ -43,6 +43,8 @@ pub struct Row {
     pub states_without_reductions: Option<u64>,
     /// The time that the mutant took.
     pub seconds: Seconds,
+    /// The failure by which a test of running nodes has found the mutant.
+    pub found: Option<String>,
     /// The reason why the mutant does not count as refuted.
     pub failure: Option<String>,
 }
@@ -50,6 +52,7 @@ pub struct Row {
 impl Row {
     pub(super) fn new(mutant: &Mutant) -> Row {
         let Mutant { name, description, property, scope, test, .. } = mutant.clone();
+        let test = if mutant.method == Method::Check { test } else { Some(mutant.method.binaries()[0].into()) };
         let (property, scope) = test.map_or((property, scope), |test| (BY_TEST.into(), test));
         Row { mutant: name, description, property, scope, ..Row::default() }
     }
@@ -63,6 +66,7 @@ impl Row {
         }
         match &self.failure {
             Some(failure) => format!("FAILED: {failure} ({took})"),
+            None if let Some(found) = &self.found => format!("refuted by {}, {found} ({took})", self.scope),
             None if self.property == BY_TEST => format!("refuted by the test {} ({took})", self.scope),
             None => format!("refuted by {} in {} steps ({took})", self.property, self.steps),
         }
@@ -147,6 +151,7 @@ mod tests {
             states: 1234,
             states_without_reductions: Some(56789),
             seconds: Seconds { build: 5.0, reduced: 9.0, unreduced: 3.0 },
+            found: None,
             failure: None,
         };
         let survived = Row { mutant: "idle".into(), steps: 0, failure: Some("survived".into()), ..found.clone() };

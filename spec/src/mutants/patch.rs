@@ -61,7 +61,7 @@ fn parse(text: &str, shown: &str, file: &Path, needs_header: bool) -> Result<Mut
     };
     let name = plain(shown).into();
     let changed = changed(text);
-    Ok(Mutant { name, description, from, scope, property, test: None, alone, file: file.into(), changed })
+    Ok(Mutant { name, description, from, scope, property, alone, file: file.into(), changed, ..Mutant::default() })
 }
 
 /// Parses the `lines` of a header. `shown` is the name of the file, for error messages.

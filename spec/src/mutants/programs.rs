@@ -2,7 +2,7 @@
 //! with them; otherwise it gets its own.
 
 use super::{
-    Mutant,
+    Method, Mutant,
     build_directory::{BuildDirectory, Program},
     now,
 };
@@ -20,7 +20,7 @@ pub(super) struct BuildResult {
     pub(super) seconds: f64,
 }
 
-/// Builds all mutants, and returns the result for each, in order.
+/// Builds `mutants`, which have one method, and returns the result for each, in order.
 ///
 /// Where possible, mutants share one program that selects the mutant at run time (`joined.rs`). To
 /// show that joining introduced no bug, that program must pass the scopes in `control` with no
@@ -35,6 +35,7 @@ pub(super) fn build(
     control: &[&str],
     console: &mut Console<'_>,
 ) -> Result<Vec<BuildResult>, String> {
+    let method = mutants.first().map_or(Method::Check, |mutant| mutant.method);
     let mut built: BTreeMap<usize, BuildResult> = BTreeMap::new();
     let mut bodies: BTreeMap<usize, Vec<Bodies>> = BTreeMap::new();
     for (place, mutant) in mutants.iter().enumerate() {
@@ -53,19 +54,21 @@ pub(super) fn build(
     // first time that a build with mutants fails. If the unchanged sources fail too, no mutant is
     // at fault.
     let original = LazyCell::new(|| {
-        let program = build_directory.make_joined(&BTreeMap::new(), 0, false);
-        let right = program.and_then(|program| ensure_passes(build_directory, &program, control));
+        let program = build_directory.make_joined(&BTreeMap::new(), 0, method, false);
+        let right = program.and_then(|program| ensure_passes(build_directory, &program, method, control));
         right.map_err(|error| format!("no mutant is at fault: {error}"))
     });
     let mut groups = vec![bodies.keys().copied().collect::<Vec<_>>()];
     while let Some(group) = groups.pop() {
-        // A single mutant is built by itself, below.
-        if group.len() < 2 {
+        // A single mutant of the check is built by itself, below. The other methods compare a run
+        // with one in which the mutant is switched off.
+        if group.len() < if method == Method::Check { 2 } else { 1 } {
             continue;
         }
         let began = now();
         let tests = BTreeSet::from_iter(group.iter().filter_map(|place| mutants[*place].test.as_deref()));
-        match build_joined(build_directory, &group, &bodies, control, &Vec::from_iter(tests)) {
+        let tests = Vec::from_iter(tests.into_iter().filter(|_| method == Method::Check));
+        match build_joined(build_directory, &group, &bodies, method, control, &tests) {
             Ok(program) => {
                 let seconds = began.elapsed().as_secs_f64();
                 let _ = writeln!(console.err, "{} mutants are one binary, built in {seconds:.1} s", group.len());
@@ -80,7 +83,7 @@ pub(super) fn build(
                 original.clone()?;
                 let _ = writeln!(console.err, "{} mutants cannot share one binary: {error}", group.len());
                 let (first, second) = group.split_at(group.len() / 2);
-                groups.extend([first.to_vec(), second.to_vec()]);
+                groups.extend([first.to_vec(), second.to_vec()].into_iter().filter(|_| group.len() > 1));
             }
         }
     }
@@ -109,15 +112,16 @@ fn build_joined(
     build_directory: &BuildDirectory,
     group: &[usize],
     bodies: &BTreeMap<usize, Vec<Bodies>>,
+    method: Method,
     control: &[&str],
     tests: &[&str],
 ) -> Result<Program, String> {
     let members: Vec<(usize, &[Bodies])> =
         group.iter().map(|place| (number(*place), bodies[place].as_slice())).collect();
     let files = join(&members, |file| build_directory.read(file))?;
-    let program = build_directory.make_joined(&files, number(group[0]), !tests.is_empty())?;
+    let program = build_directory.make_joined(&files, number(group[0]), method, !tests.is_empty())?;
     let original = Program { number: 0, ..program.clone() };
-    ensure_passes(build_directory, &original, control)?;
+    ensure_passes(build_directory, &original, method, control)?;
     if !tests.is_empty() && !build_directory.passes_tests(&original, tests)? {
         return Err("without a mutant, a test that they name fails".into());
     }
@@ -125,7 +129,15 @@ fn build_joined(
 }
 
 /// Fails unless a program finds nothing wrong in the scopes `control` while no mutant is selected.
-fn ensure_passes(build_directory: &BuildDirectory, program: &Program, control: &[&str]) -> Result<(), String> {
+fn ensure_passes(
+    build_directory: &BuildDirectory,
+    program: &Program,
+    method: Method,
+    control: &[&str],
+) -> Result<(), String> {
+    if method != Method::Check {
+        return Ok(());
+    }
     let failed = |error| format!("without a mutant, {error}");
     match build_directory.check(program, control, None, true).map_err(failed)?.exit_status {
         0 => Ok(()),

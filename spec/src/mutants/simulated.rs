@@ -2,7 +2,7 @@
 //! The scope and the property that the mutant names are not used.
 
 use super::build_directory::BuildDirectory;
-use super::{mutant, now};
+use super::{Method, mutant, now};
 use crate::cli::{catalogue::Catalogue, console::Console};
 
 /// How long the runs may take to find a mutant.
@@ -10,7 +10,7 @@ const SECONDS: u64 = 300;
 
 /// Builds and runs the named mutants one after the other, and returns the exit status.
 pub(crate) fn run(catalogue: &dyn Catalogue, names: &[String], console: &mut Console<'_>) -> Result<u8, String> {
-    let mutants = mutant::select(catalogue, names, console)?;
+    let mutants = mutant::select(catalogue, names, &[Method::Check], console)?;
     let build_directory = BuildDirectory::open(console.root)?;
     let mut survived = false;
     for mutant in &mutants {

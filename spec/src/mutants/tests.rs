@@ -278,3 +278,35 @@ fn a_failure_of_the_unmutated_sources_ends_the_run_at_once() {
     fs::remove_file(root.path().join("Cargo.lock")).unwrap();
     ended(&["killed", "idle"], "the check does not build: error: ");
 }
+
+#[test]
+fn a_simulated_run_refutes_a_mutant_only_by_its_verdict_and_only_if_it_passes_without() {
+    let root = tempfile::tempdir().unwrap();
+    toy(root.path());
+    let simulate = r#"use paxos_spec::model;
+fn main() {
+    let is_flaky = std::path::Path::new("flaky").exists();
+    if is_flaky || !model::right() {
+        println!("seed 7: violated: a rule: why");
+        std::process::exit(1);
+    }
+}
+"#;
+    put(root.path(), "spec/src/lib.rs", "pub mod model;\n");
+    put(root.path(), "spec/src/bin/simulate.rs", simulate);
+    let mutant = |name: &str, verdict: &str| {
+        let edit = "find = 'right() -> bool { true'\nreplace = 'right() -> bool { false'";
+        format!("[[mutant]]\nname = '{name}'\nbug = 'wrong'\nsimulation = {{ verdict = '{verdict}' }}\n{edit}\n")
+    };
+    let table = format!("file = 'spec/src/model.rs'\n{}{}", mutant("seen", "a rule"), mutant("misnamed", "another"));
+    put(root.path(), "tests/faults/mutants/model.toml", &table);
+    let (status, _, err) = mutants(root.path(), &["--by", "simulation", "--seconds", "1"]);
+    assert_eq!(status, 1, "{err}");
+    assert!(err.contains("[2/2] seen: refuted by simulate, seed 7: a rule: why"), "{err}");
+    assert!(err.contains("misnamed: FAILED: survived 1 s, though seed 7 fails: a rule: why"), "{err}");
+
+    assert_eq!(mutants(root.path(), &["seen"]).0, 0);
+    put(root.path(), "flaky", "");
+    let (status, _, err) = mutants(root.path(), &["seen", "--seconds", "1"]);
+    assert!(status == 1 && err.contains("it fails without the mutant too"), "{err}");
+}

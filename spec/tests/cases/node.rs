@@ -2,13 +2,15 @@
 
 use paxos_consensus::kv::{Command, KEY_MAX, Kv, Put, StoreKey, VALUE_MAX, Versioned};
 use paxos_consensus::machine::StateMachine;
-use paxos_consensus::node::limits::is_allowed_from_peer;
+use paxos_consensus::node::limits::{allows_member_count, is_allowed_from_peer};
+use paxos_consensus::node::{AdmittedRequest, ClientAnswer};
 use paxos_consensus::node::{DataDirectory, DiskJobEnd, Dropped, Environment, InputOf, Node, Saved, initial_grant};
 use paxos_consensus::replica::ballot::Ballot;
 use paxos_consensus::replica::configuration::{Configuration, Role};
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::free_space::{FreeSpace, GrantedSpaceCredit};
 use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::message::Request;
 use paxos_consensus::replica::message::{Act, Entry, Message, MessageOf, Operation, OperationId, SessionId};
 use paxos_consensus::replica::settings::Change;
 use paxos_consensus::replica::{Options, Replica, State, Timer};
@@ -23,6 +25,7 @@ use std::time::Duration;
 pub(super) fn cases() {
     a_peer_may_forward_what_reaches_a_limit_and_nothing_beyond();
     a_command_of_the_store_has_space_for_the_largest_request_and_its_credentials();
+    a_cluster_grows_to_64_members_and_a_larger_one_can_shrink();
     a_full_disk_is_probed_in_time_even_if_there_is_something_to_commit();
     a_full_disk_still_tries_saves_that_need_less_space();
     a_full_disk_saves_a_snapshot_of_missed_slots_only_after_a_probe();
@@ -63,6 +66,20 @@ fn a_command_of_the_store_has_space_for_the_largest_request_and_its_credentials(
     };
     let limit = RequestLimits::HARD_LIMITS.bytes + REQUEST_OVERHEAD_BYTES_MAX + (16 << 10) - Mvcc::size(&call(0));
     assert_eq!([limit, limit + 1].map(|bytes| Mvcc::is_allowed(&call(bytes))), [true, false]);
+}
+
+fn a_cluster_grows_to_64_members_and_a_larger_one_can_shrink() {
+    let refuses = |present: usize, wanted: usize| {
+        let replica = Replica::new(Configuration::of_voters(present), Options::default());
+        let mut node =
+            Node::<Kv>::start(0.into(), replica, Arc::default(), GrantedSpaceCredit::UNLIMITED, &mut NoTimers);
+        let members = (0..wanted).map(|it| (Id::from(it), Role::Voter)).collect();
+        let request = Request::Write { session: None, act: Act::ChangeMembers { based_on: 0, members } };
+        let answer = node.on_request(AdmittedRequest { number: 1, timeout_ms: 1, request }, false, &mut NoTimers);
+        answer == Some(ClientAnswer::at_deadline(false))
+    };
+    assert_eq!([refuses(63, 64), refuses(64, 65), refuses(66, 66), refuses(66, 67)], [false, true, false, true]);
+    assert!(allows_member_count(66, 65));
 }
 
 struct NoTimers;

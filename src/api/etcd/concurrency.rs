@@ -52,7 +52,7 @@ async fn execute_txn_and_collect(call: &Call, txn: Txn) -> Result<WithRevision<T
 async fn wait_for_key_change(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
     let mut group = call.service().watches.new_watch_group();
     let confirmed = call.service().watches.read_barrier(&call.context()).await?;
-    group.add(&call.context(), confirmed, keys, revision + 1, EventOptions::default()).await?;
+    group.add(&call.context(), None, confirmed, keys, revision + 1, EventOptions::default()).await?;
     match group.next_events().await.events {
         Ok(_) | Err(Error::Store(paxos_store::Error::Compacted(_))) => Ok(()),
         Err(error) => Err(error.into()),
@@ -231,8 +231,10 @@ async fn stream_election_leaders(
 ) -> Result<(), Status> {
     let mut group = call.service().watches.new_watch_group();
     let confirmed = wait_for_read_barrier(call).await?;
-    let mut revision =
-        group.add(&call.context(), confirmed, lock::contender_keys(name), 0, EventOptions::default()).await?.revision;
+    let mut revision = group
+        .add(&call.context(), None, confirmed, lock::contender_keys(name), 0, EventOptions::default())
+        .await?
+        .revision;
     let mut leader =
         call.retry_on_transient_errors(|| true, || election_leader_at_revision(call, name, revision)).await?.leader;
     call.mark_authorized();
@@ -254,7 +256,7 @@ async fn stream_election_leaders(
             }
             continue;
         };
-        if leader.as_ref().is_none_or(|leader| leader.key == record.key) && record.mod_revision > revision {
+        if lock::may_change_holder(leader.as_ref(), revision, &record) {
             revision = record.mod_revision;
             leader = call
                 .retry_on_transient_errors(|| true, || election_leader_at_revision(call, name, revision))

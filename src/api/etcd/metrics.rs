@@ -8,7 +8,7 @@ use super::methods::{METHODS, RpcMethod};
 use super::status::{CLIENT_GONE, Status};
 use crate::service::EtcdMetrics;
 use metrics::{Counter, Histogram, counter, histogram};
-use paxos_runtime::machine::OperationTotals;
+use paxos_machine::store::OperationTotals;
 use std::fmt::Write;
 use std::sync::LazyLock;
 use std::time::Duration;

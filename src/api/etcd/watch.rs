@@ -18,8 +18,8 @@ use super::watch_requests::{ReadyWatchRequest, RequestQueue};
 use crate::api::body;
 use crate::api::shares::MemoryReservation;
 use crate::service::{
-    self, Error, EventOptions, MemoryHeldByResponse, PageIterator, ReadBarrierPosition, SharedPollResult, WatchGroup,
-    WatchPollResult,
+    self, Error, EventOptions, MemoryHeldByResponse, PageIterator, ReadBarrierPosition, SharedPollResult, WatchArrival,
+    WatchGroup, WatchPollResult,
 };
 use futures_util::future::OptionFuture;
 use paxos_runtime::memory::MemoryPressure;
@@ -191,8 +191,8 @@ fn to_cancel_reason(call: &Call, error: Error) -> Result<String, Status> {
 impl WatchStream<'_> {
     async fn run(&mut self, task: StreamTask) -> Result<(), Status> {
         match task {
-            StreamTask::Answer(ReadyWatchRequest::Create(create, reservation, confirmed)) => {
-                Box::pin(self.create_watch(create, reservation, confirmed)).await
+            StreamTask::Answer(ReadyWatchRequest::Create(create, reservation, arrival, confirmed)) => {
+                Box::pin(self.create_watch(create, reservation, arrival, confirmed)).await
             }
             StreamTask::Answer(ReadyWatchRequest::Cancel(id)) => self.cancel_watch(id).await,
             StreamTask::Answer(ReadyWatchRequest::Progress) => self.answer_progress_request().await,
@@ -244,6 +244,7 @@ impl WatchStream<'_> {
         &mut self,
         request: WatchCreateRequest,
         reservation: MemoryReservation,
+        arrival: Option<WatchArrival>,
         confirmed: ReadBarrierPosition,
     ) -> Result<(), Status> {
         let keys = key_range(if request.key.is_empty() { &[0] } else { &request.key }, &request.range_end);
@@ -262,7 +263,7 @@ impl WatchStream<'_> {
         };
         let context = self.call.context();
         let added = match invalid_reason {
-            None => self.group.add(&context, confirmed, keys, request.start_revision, options).await,
+            None => self.group.add(&context, arrival, confirmed, keys, request.start_revision, options).await,
             Some(invalid_reason) => match self.call.service().monitor.applied_revision(&context).await {
                 Ok(revision) => return self.refuse_watch_creation(revision, invalid_reason.into()).await,
                 Err(error) => Err(error),

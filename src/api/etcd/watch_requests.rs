@@ -4,19 +4,18 @@
 //! barrier, and later requests start their own barrier without waiting for it. Requests are
 //! processed in order, and never delay the delivery of events.
 //!
-//! Under `paxos-etcd`, a watch begins at the revision that the node had when it read the request.
-//! So the queue also reads requests while the stream waits for its client to take a response.
+//! A watch "from now" begins at the revision that the node had when it read the request. So the
+//! queue also reads requests while the stream waits for its client to take a response.
 
 use super::call::Call;
 use super::inbox::RequestReceiver;
 use super::messages::{WatchCreateRequest, WatchRequest};
 use super::status::{STREAM_OVERLOADED, Status};
 use crate::api::shares::MemoryReservation;
-use crate::service::ReadBarrierPosition;
+use crate::service::{ReadBarrierPosition, WatchArrival};
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use paxos_runtime::host;
-use paxos_store::Revision;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use tokio::task::JoinSet;
@@ -34,7 +33,7 @@ const QUEUED_REQUESTS_MAX: usize = 64 << 10;
 const QUEUED_REQUESTS_WHILE_SENDING_MAX: usize = 1024;
 
 pub(super) enum ReadyWatchRequest {
-    Create(WatchCreateRequest, MemoryReservation, ReadBarrierPosition),
+    Create(WatchCreateRequest, MemoryReservation, Option<WatchArrival>, ReadBarrierPosition),
     Cancel(i64),
     Progress,
 }
@@ -52,9 +51,8 @@ enum QueueEntry {
 struct QueuedRequest {
     request: WatchRequest,
     reservation: MemoryReservation,
-    /// The revision after which the requested watch begins, unless its barrier or the client
-    /// determines that.
-    begins_after: Option<Revision>,
+    /// `None` unless the request creates a watch.
+    arrival: Option<WatchArrival>,
 }
 
 pub(super) struct RequestQueue<'a> {
@@ -118,7 +116,7 @@ impl<'a> RequestQueue<'a> {
     /// Removes and returns the first queued request. Returns `None` if there is none, or if it
     /// still waits for a read barrier.
     fn pop_ready_request(&mut self) -> Option<ReadyWatchRequest> {
-        while let Some(QueueEntry::Request(QueuedRequest { request, reservation, begins_after })) =
+        while let Some(QueueEntry::Request(QueuedRequest { request, reservation, arrival })) =
             self.waiting.pop_front_if(|it| matches!(it, QueueEntry::Request(..)))
         {
             if self.waiting.is_empty() {
@@ -130,8 +128,7 @@ impl<'a> RequestQueue<'a> {
                     let passed = self
                         .last_barrier
                         .expect("a read barrier should have completed, because one precedes each create request");
-                    let position = begins_after.map_or(passed, |revision| passed.with_revision(revision));
-                    return Some(ReadyWatchRequest::Create(create, reservation, position));
+                    return Some(ReadyWatchRequest::Create(create, reservation, arrival, passed));
                 }
                 WatchRequest { cancel_request: Some(cancel), .. } => {
                     return Some(ReadyWatchRequest::Cancel(cancel.watch_id));
@@ -166,9 +163,8 @@ impl<'a> RequestQueue<'a> {
                 break;
             };
             first_creation = first_creation.or(create.map(|_| self.waiting.len()));
-            let begins_now = create.is_some_and(|create| create.start_revision == 0);
-            let begins_after = self.call.service().watches.revision_at_request().filter(|_| begins_now);
-            self.waiting.push_back(QueueEntry::Request(QueuedRequest { request, reservation, begins_after }));
+            let arrival = create.is_some().then(|| self.call.service().watches.note_request());
+            self.waiting.push_back(QueueEntry::Request(QueuedRequest { request, reservation, arrival }));
         }
         if self.waiting.len() > before {
             self.call.postpone_token_expiry();

@@ -11,7 +11,7 @@ const POSSIBLY_INTENDED_FINDINGS: [&str; 6] =
     ["admits_everybody", "even_voters", "no_tls", "no_users", "slow_link", "upgrade"];
 /// The codes of the remaining findings that `--accept` allows. `kv doctor` prints no hint about
 /// `--accept` for these.
-const OTHER_ACCEPTABLE_FINDINGS: [&str; 31] = [
+const OTHER_ACCEPTABLE_FINDINGS: [&str; 32] = [
     "protocols",
     "broken_link",
     "certificate",
@@ -19,6 +19,7 @@ const OTHER_ACCEPTABLE_FINDINGS: [&str; 31] = [
     "client_at_peer_port",
     "cut_off",
     "disk_error",
+    "disk_nearly_full",
     "elections",
     "far_leader",
     "fenced",

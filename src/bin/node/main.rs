@@ -12,10 +12,12 @@ use paxos::daemon::dev::{DevCluster, ListenAddress};
 use paxos::daemon::serve::{self, LocalNodeId, SafetyOverrides, TraceFlags};
 use paxos::daemon::{config_file, log, output};
 use paxos::join_command::certs_command;
+use paxos::server::Config;
 use paxos::typed::{MILLISECONDS, duration};
+use paxos::{RequestLimitOverrides, StoreOptions, WATCH_PROGRESS};
 use paxos_runtime::memory;
-use paxos_runtime::options::{Listen, NodeConfig, Options, WATCH_PROGRESS};
-use paxos_runtime::options::{RequestLimitOverrides, ServingOptions, TlsRules};
+use paxos_runtime::options::{Listen, NodeConfig, Options};
+use paxos_runtime::options::{ServingOptions, TlsRules};
 use paxos_runtime::storage::process_limits;
 use paxos_store::RequestLimits;
 use paxos_store::RevisionBumpOptions;
@@ -324,22 +326,24 @@ fn run(cli: Cli) -> Result<(), String> {
     } else {
         tracing::warn!("{}", checked_build::summary());
     }
-    let watch_progress = Duration::from_millis(cli.watch_progress_ms.max(1));
+    let watch_progress = Some(Duration::from_millis(cli.watch_progress_ms.max(1)));
     let memory = memory::Gauge::new(cli.limits.memory_max_mib.map(|mib| mib << 20));
     let own_limits = RequestLimitOverrides { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
     let revision_jump =
         RevisionBumpOptions { prefers_14_digits: cli.etcd_revisions, floor: cli.revision_floor.unwrap_or(0) };
+    let store = StoreOptions {
+        host_aliases: cli.host_alias.clone(),
+        is_auth_open: cli.etcd_auth,
+        snapshots_without_quorum: cli.etcd_snapshots,
+        revision_jump,
+        watch_progress,
+        own_limits,
+        ..StoreOptions::default()
+    };
     let with_flags = |config: Options| {
         let tls = TlsRules { requires_client_certificate: cli.client_cert_auth, ..TlsRules::default() };
-        let serving = ServingOptions {
-            tls,
-            host_aliases: cli.host_alias.clone(),
-            is_auth_open: cli.etcd_auth,
-            snapshots_without_quorum: cli.etcd_snapshots,
-            revision_jump,
-            ..ServingOptions::default()
-        };
-        Options { serving, watch_progress, has_small_journal: cli.small_journal, own_limits, memory, ..config }
+        let serving = ServingOptions { tls, ..ServingOptions::default() };
+        Options { serving, has_small_journal: cli.small_journal, memory, ..config }
     };
     let start_policy = |requires_init| serve::DataDirectoryStartPolicy { requires_init, may_repair: !cli.no_repair };
     match cli.command {
@@ -379,7 +383,7 @@ fn run(cli: Cli) -> Result<(), String> {
             let config = with_flags(config.map_err(|error| error.to_string())?);
             let local_node = LocalNodeId::Joining { number: node, cluster_id };
             let serving = serve::run_node(
-                config.clone(),
+                Config { node: config.clone(), store },
                 file.as_deref(),
                 local_node,
                 start_policy(false),
@@ -392,7 +396,7 @@ fn run(cli: Cli) -> Result<(), String> {
         Some(NodeCommand::Dev { nodes, data, temporary, listen, tls }) => {
             let data = (!temporary).then_some(data);
             let cluster = DevCluster { nodes, data, listen, uses_tls: tls, logs_json: cli.log.log_json };
-            serve::block_on_with_memory_monitor(memory, cluster.run(with_flags, &cli.trace, cli.overrides))
+            serve::block_on_with_memory_monitor(memory, cluster.run(with_flags, store, &cli.trace, cli.overrides))
         }
         Some(NodeCommand::Certs(certs)) => certs.run(),
         Some(NodeCommand::Token { from, index, user, prepare }) => token::token(&from, index, &user, prepare),
@@ -402,8 +406,14 @@ fn run(cli: Cli) -> Result<(), String> {
                 let config = with_flags(config.map_err(|error| error.to_string())?);
                 let local_node = LocalNodeId::InFile(index);
                 let policy = start_policy(cli.require_init);
-                let serving =
-                    serve::run_node(config.clone(), Some(&*file), local_node, policy, &cli.trace, cli.overrides);
+                let serving = serve::run_node(
+                    Config { node: config.clone(), store },
+                    Some(&*file),
+                    local_node,
+                    policy,
+                    &cli.trace,
+                    cli.overrides,
+                );
                 serve::block_on_with_memory_monitor(memory, serving).map_err(|why| {
                     certs::append_certificate_hint(
                         why,

@@ -5,4 +5,5 @@ pub mod init;
 pub mod recover;
 pub mod recovered_members;
 pub mod replace;
+mod stopped_node;
 pub mod token;

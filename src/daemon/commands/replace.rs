@@ -5,12 +5,12 @@
 //! nodes to check that no acknowledged write would be lost. The node does a check of its own when
 //! the peer connects with the new store; see [`paxos_runtime::cluster::replacement`].
 
+use super::stopped_node::StoppedNode;
 use crate::daemon::directory::{has_store, nothing_changed, origin};
 use crate::daemon::output::print_line;
 use crate::daemon::serve::{LocalNodeId, open_store};
 use crate::daemon::started_with::LastStartOptions;
 use crate::join_command::shell_quote;
-use paxos_runtime::cluster::replacement::StoppedNode;
 use paxos_runtime::options::{Listen, NodeConfig, Options};
 use paxos_runtime::storage::location::{check_no_broken_link, check_writable_store};
 use paxos_runtime::storage::{Store, identity_in};

@@ -7,8 +7,8 @@ use super::options::NodeLimits;
 use super::urls::{self, Url};
 use crate::daemon::directory::EtcdData;
 use crate::etcd_snapshot::{EtcdSnapshot, SnapshotDigestAndSize};
+use crate::restore_size::RestoreLimit;
 use paxos_consensus::identity::lineage;
-use paxos_runtime::storage::RestoreLimit;
 use std::fs::File;
 
 /// An initial member of a cluster that is restored from an etcd snapshot.

@@ -152,7 +152,7 @@ async fn run_member(
 ) -> Result<(), String> {
     let overrides = SafetyOverrides { insecure: true, allow_network_disk: flags.is_true("allow-network-disk") };
     let (mut config, local_node) = start::prepare_data_directory(flags, memory, overrides).await?;
-    adjust(&mut config);
+    adjust(&mut config.node);
     let policy = DataDirectoryStartPolicy { requires_init: false, may_repair: true };
     serve::run_node_with_signals(signals, config, None, local_node, policy, &TraceFlags::default(), overrides).await
 }

@@ -7,13 +7,14 @@ use super::urls::{self, Url};
 use super::{feature_gates, security};
 use crate::daemon::directory::EtcdDirectory;
 use crate::daemon::serve::LocalNodeId;
+use crate::restore_size::RestoreLimits;
+use crate::server::Config;
+use crate::service::{PasswordLogin, RequestLimitOverrides, StoreOptions};
 use crate::typed::{MILLISECONDS, SECONDS, parse_go_duration};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::options::{
-    Listen, NamedPeer, NodeConfig, Options, PasswordLogin, RequestLimitOverrides, ServingOptions,
-};
+use paxos_runtime::options::{Listen, NamedPeer, NodeConfig, Options, ServingOptions};
 use paxos_runtime::storage::ETCD_SUBDIRECTORY;
-use paxos_runtime::storage::{EtcdQuota, RestoreLimits, restore_limit_bytes};
+use paxos_runtime::storage::{EtcdQuota, restore_limit_bytes};
 use paxos_store::{
     HistoryRetention, LABEL_BYTES_MAX, LoginLifetime, MemberLabel, MemberLabelKind, PasswordHash, RequestLimits,
     RevisionBumpOptions,
@@ -205,6 +206,7 @@ pub(crate) struct NodeLimits {
 pub(crate) struct ConfigFromFlags<'a> {
     flags: &'a Flags,
     config: Options,
+    pub(crate) store: StoreOptions,
     client_urls: Vec<Url>,
     peer_urls: Vec<Url>,
 }
@@ -223,41 +225,39 @@ impl<'a> ConfigFromFlags<'a> {
         let quota_bytes = set_timeouts_and_quota(flags, &mut config)?;
         let history_retention = parse_history_retention(flags)?;
         let ports = urls::listen_ports(flags)?;
-        config.own_limits = RequestLimitOverrides {
+        let own_limits = RequestLimitOverrides {
             operations: parse_request_limit_flag(flags, "max-txn-ops", RequestLimits::HARD_LIMITS.operations)?,
             bytes: parse_request_limit_flag(flags, "max-request-bytes", RequestLimits::HARD_LIMITS.bytes)?,
         };
-        config.watch_progress = parse_watch_progress_interval(flags)?
-            .unwrap_or(paxos_runtime::options::WATCH_PROGRESS)
-            .max(Duration::from_millis(1));
+        let watch_progress = parse_watch_progress_interval(flags)?.map(|time| time.max(Duration::from_millis(1)));
         let peer_urls = urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?;
-        let mut serving =
-            ServingOptions { is_like_etcd: true, ports, history_retention, quota_bytes, ..ServingOptions::default() };
-        serving.is_auth_open = true;
-        serving.snapshots_without_quorum = true;
-        serving.login_lifetime = parse_login_lifetime(flags)?;
+        let mut serving = ServingOptions { is_like_etcd: true, ports, quota_bytes, ..ServingOptions::default() };
+        let mut store = StoreOptions { own_limits, watch_progress, history_retention, ..StoreOptions::default() };
+        store.is_auth_open = true;
+        store.snapshots_without_quorum = true;
+        store.login_lifetime = parse_login_lifetime(flags)?;
         // Like etcd, use the default if the cost is outside bcrypt's range.
-        serving.bcrypt_cost =
+        store.bcrypt_cost =
             Some(flags.parse_u64("bcrypt-cost")?).filter(|cost| (4..=31).contains(cost)).map(|it| it as u32);
-        serving.root_password = read_root_password_hash(flags, serving.bcrypt_cost)?;
-        serving.password_login = parse_password_login_mode(flags);
-        serving.revision_jump = parse_revision_floor(flags)?;
+        store.root_password = read_root_password_hash(flags, store.bcrypt_cost)?;
+        store.password_login = parse_password_login_mode(flags);
+        store.revision_jump = parse_revision_floor(flags)?;
         serving.peer_source = feature_gates::peer_source_ip(flags, &peer_urls);
-        serving.allowed_http_hosts = urls::allowed_http_hosts(flags);
-        serving.host_aliases = flags.comma_separated_values("host-alias");
-        serving.host_aliases.extend(serving.allowed_http_hosts.iter().cloned());
-        serving.host_aliases.extend(client_urls.iter().map(|url| url.address.clone()));
+        store.allowed_http_hosts = urls::allowed_http_hosts(flags);
+        store.host_aliases = flags.comma_separated_values("host-alias");
+        store.host_aliases.extend(store.allowed_http_hosts.iter().cloned());
+        store.host_aliases.extend(client_urls.iter().map(|url| url.address.clone()));
         if flags.explicit_value("wal-dir").is_some() {
             tracing::warn!(
                 "--wal-dir has no effect on where this server writes: its log and all its other files are in --data-dir"
             );
         }
-        Ok(ConfigFromFlags { flags, config: Options { serving, ..config }, client_urls, peer_urls })
+        Ok(ConfigFromFlags { flags, config: Options { serving, ..config }, store, client_urls, peer_urls })
     }
 
     /// Reads the TLS flags. Self-signed certificates are created below `folder`.
     pub(crate) fn apply_tls_flags(&mut self, folder: &Path) -> Result<(), String> {
-        let ConfigFromFlags { flags, config, client_urls, peer_urls } = self;
+        let ConfigFromFlags { flags, config, client_urls, peer_urls, .. } = self;
         let serving = &mut config.serving;
         let self_signed = |subdirectory: &str, urls: &[Url]| security::SelfSignedCertificateOptions {
             directory: folder.join(subdirectory),
@@ -286,7 +286,7 @@ impl<'a> ConfigFromFlags<'a> {
     /// Returns the node's limits, within which an etcd snapshot must fit to be restored.
     pub(crate) fn limits(&self) -> NodeLimits {
         NodeLimits {
-            requests: self.config.own_limits.effective_limits(RequestLimits::default()),
+            requests: self.store.own_limits.effective_limits(RequestLimits::default()),
             restore: RestoreLimits {
                 page_bytes: restore_limit_bytes((self.config.store_max_mib as u64) << 20),
                 quota_bytes: self.config.serving.quota_bytes,
@@ -302,7 +302,7 @@ impl<'a> ConfigFromFlags<'a> {
         bootstrap: &BootstrapIdentity,
         directory: &EtcdDirectory,
         has_store: bool,
-    ) -> Result<(Options, LocalNodeId), String> {
+    ) -> Result<(Config, LocalNodeId), String> {
         let ConfigFromFlags { flags, ref client_urls, ref peer_urls, .. } = *self;
         let config = self.config.clone();
         let mut serving = self.config.serving.clone();
@@ -322,7 +322,7 @@ impl<'a> ConfigFromFlags<'a> {
                 data.display()
             ));
         }
-        serving.labels = member_names_and_urls(name, client_urls, bootstrap);
+        let store = StoreOptions { labels: member_names_and_urls(name, client_urls, bootstrap), ..self.store.clone() };
         serving.initial_members_digest = bootstrap.digest_of_initial_members();
         serving.bootstraps_with_majority = !flags.is_true("bootstrap-with-all");
         // As in etcd, an invalid `--initial-cluster` does not prevent the start of a member that
@@ -367,6 +367,6 @@ impl<'a> ConfigFromFlags<'a> {
         };
         let config = Options { serving, ..config };
         config.validate().map_err(|error| error.to_string())?;
-        Ok((config, local_node))
+        Ok((Config { node: config, store }, local_node))
     }
 }

@@ -12,8 +12,8 @@ use crate::daemon::directory::{
 };
 use crate::daemon::serve::{LocalNodeId, SafetyOverrides, check_start_preconditions};
 use crate::daemon::spare_bootstrap;
+use crate::server::Config;
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::options::Options;
 use paxos_storage::planner::{Outcome, Request, Step};
 
 /// Prepares the data directory. Returns the cluster's configuration, and which node of that
@@ -23,7 +23,7 @@ pub(crate) async fn prepare_data_directory(
     flags: &Flags,
     memory: Gauge,
     overrides: SafetyOverrides,
-) -> Result<(Options, LocalNodeId), String> {
+) -> Result<(Config, LocalNodeId), String> {
     let directory = directory::resolve_from_flags(flags)?;
     let mut options = ConfigFromFlags::parse_non_tls_flags(flags, memory)?;
     let paths = StorePaths::from(directory.clone());
@@ -46,7 +46,7 @@ pub(crate) async fn prepare_data_directory(
     let first_address = |list: &str| Some(urls::Url::parse("initial-cluster", list.split(',').next()?).ok()?.address);
     let listed = Vec::from_iter(old.initial_members.iter().map_while(|(_, list)| first_address(list)));
     let uses_seed = old.snapshot_digest.is_some();
-    let settings = Settings { jump: config.serving.revision_jump, config, initial_member_count: founders, uses_seed };
+    let settings = Settings { jump: options.store.revision_jump, config, initial_member_count: founders, uses_seed };
     let mut found = inspect_data_directory(Request::Start { force_new_cluster }, paths, &settings)?;
     let plan = found.plan()?;
 
@@ -104,9 +104,9 @@ pub(crate) async fn prepare_data_directory(
     };
 
     let (config, local_node) = options.to_member_config(&bootstrap, &directory, has_store)?;
-    let start = || check_start_preconditions(&config, local_node, overrides, true);
+    let start = || check_start_preconditions(&config.node, local_node, overrides, true);
     if plan.result == Outcome::Unchanged {
-        retire_old_data_directory(&config, local_node.index(), bootstrap.node, start()).await?;
+        retire_old_data_directory(&config.node, local_node.index(), bootstrap.node, start()).await?;
     }
     let bytes = serde_json::to_vec(&bootstrap).map_err(|error| error.to_string())?;
     let has_trial = |folder: &&str| trial_directory.as_ref().is_some_and(|it| it.path().join(folder).exists());
@@ -118,10 +118,10 @@ pub(crate) async fn prepare_data_directory(
         new,
         bootstrap: bytes,
         seed_bytes,
-        solo_restore: Some(crate::daemon::directory::SingleMemberRestore { config: &config, left_out }),
+        solo_restore: Some(crate::daemon::directory::SingleMemberRestore { config: &config.node, left_out }),
         takeover: Some(Takeover {
             listed: listed.iter().map(String::as_str).collect(),
-            ..Takeover::by_node(&config, local_node.index())
+            ..Takeover::by_node(&config.node, local_node.index())
         }),
         other_directories,
     };
@@ -135,7 +135,7 @@ pub(crate) async fn prepare_data_directory(
         // Create the marker file, which forbids bootstrapping again, only after
         // `check_start_preconditions` has passed. Otherwise a first start that fails because of a
         // port or a certificate could not be repeated.
-        check_start_preconditions(&config, local_node, overrides, true).await?;
+        check_start_preconditions(&config.node, local_node, overrides, true).await?;
         bootstrap_marker::create(&marker)?;
     }
     Ok((config, local_node))

@@ -13,10 +13,10 @@
 use super::users::UserAdmin;
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::Error;
+use crate::service::request::tokens::{check_user_name, hash, new_token, random_hex};
 use crate::service::store::fail_if_reply_is_error;
 use paxos_consensus::replica::message::{Act, Done};
 use paxos_runtime::host;
-use paxos_runtime::machine::tokens::{check_user_name, hash, new_token, random_hex};
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::transport::peer_disk_ids::fence_in;
 use paxos_runtime::util::private_files::NewFile;

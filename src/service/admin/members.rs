@@ -102,9 +102,8 @@ impl ClusterAdmin {
         for ListedMember { node, labels, .. } in &mut members {
             // A node writes its name and URLs (its labels) to the log shortly after it starts.
             // While the log has none, use the labels from this node's command-line options.
-            let configured = |kind| {
-                self.node.deployment.serving.labels.iter().find(|label| (label.node, label.kind) == (*node, kind))
-            };
+            let configured =
+                |kind| self.node.deployment.store.labels.iter().find(|label| (label.node, label.kind) == (*node, kind));
             let label = |kind| state.machine.label(*node, kind).or_else(|| Some(&configured(kind)?.text)).cloned();
             *labels = MemberLabels {
                 name: label(MemberLabelKind::Name),

@@ -4,11 +4,11 @@
 use super::users::UserAdmin;
 use crate::service::auth::issue_login_token;
 use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
+use crate::service::request::PasswordLogin;
+use crate::service::request::tokens::{hash, random_hex};
 use crate::service::request::{Context, Error, WithRevision};
 use futures_util::future::OptionFuture;
-use paxos_runtime::machine::tokens::{hash, random_hex};
 use paxos_runtime::node::Consistency;
-use paxos_runtime::options::PasswordLogin;
 use paxos_store::{Caller, PasswordHash, ROOT_NAME, Request, Required, Revision, RoleChange, Users};
 
 /// The outcome of a login.
@@ -53,7 +53,7 @@ impl UserAdmin {
         // with client certificates. To allow that, treat the member as if it already accepted
         // certificates when `is_auth_open` is set, the option that lets anybody create users while
         // permissions are not enforced.
-        let is_open = deployment.serving.is_auth_open;
+        let is_open = deployment.store.is_auth_open;
         let takes_certificates = deployment.takes_certificates || is_open;
         let request = Request::Roles { change, takes_certificates, is_open, secret: random_hex().into() };
         let returned = audited.finish_with_result(self.store.submit(context, request, None).await)?;
@@ -109,7 +109,7 @@ impl UserAdmin {
             LoginOutcome::Token(password)
         } else if !users.are_enforced() {
             LoginOutcome::AuthDisabled
-        } else if self.node.deployment.serving.password_login != PasswordLogin::On {
+        } else if self.node.deployment.store.password_login != PasswordLogin::On {
             LoginOutcome::WrongPassword
         } else {
             let stored_hash = holder.and_then(|holder| holder.password.clone());

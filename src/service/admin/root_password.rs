@@ -8,9 +8,9 @@
 use super::users::UserAdmin;
 use crate::service::auth::hash_new_password;
 use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
+use crate::service::request::StoreOptions;
 use crate::service::request::{Caller, Context, Credentials, Error};
 use paxos_runtime::node::{Consistency, WaitMode};
-use paxos_runtime::options::ServingOptions;
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::util::text_file;
 use paxos_store::{PasswordHash, ROOT_NAME, RoleChange};
@@ -43,8 +43,8 @@ pub(crate) struct AuthenticationStartupGate {
 }
 
 impl AuthenticationStartupGate {
-    pub(crate) fn new(serving: &ServingOptions) -> AuthenticationStartupGate {
-        AuthenticationStartupGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
+    pub(crate) fn new(options: &StoreOptions) -> AuthenticationStartupGate {
+        AuthenticationStartupGate { is_open: watch::Sender::new(options.root_password.is_none()) }
     }
 
     /// Waits up to [`AUTH_ENABLED_WAIT_TIMEOUT`] until authentication is enabled. Returns whether a
@@ -57,7 +57,7 @@ impl AuthenticationStartupGate {
     /// Enables authentication unless it is already enabled, and then lets client connections
     /// through.
     pub(crate) async fn enable_authentication_and_open(self, users: Arc<UserAdmin>) {
-        let Some(password) = &users.node.deployment.serving.root_password else { return };
+        let Some(password) = &users.node.deployment.store.root_password else { return };
         // Check this node's own state, without asking a quorum. A restarted member must be able to
         // serve local reads even if no quorum is available.
         let mut permissions = users.node.permissions().clone();

@@ -88,7 +88,7 @@ pub(crate) async fn restore_bootstrap_snapshot(cluster: Arc<ClusterAdmin>, backu
     }
     if applied_state_with_timeout(node)
         .await
-        .is_some_and(|state| state.machine.revision() < node.deployment.serving.revision_jump.floor)
+        .is_some_and(|state| state.machine.revision() < node.deployment.store.revision_jump.floor)
     {
         tracing::warn!(
             "the restored store's revision is below --revision-floor. Pass --revision-floor to all members, and \

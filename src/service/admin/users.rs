@@ -4,9 +4,9 @@
 
 use crate::service::auth::{AuditLog, Authorizer, PasswordHasher};
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
+use crate::service::request::tokens::{check_user_name, hash, new_token};
 use crate::service::request::{Context, Error, RejectionReason, UserChangeOutcome, UserChangeResult};
 use crate::service::store::Store;
-use paxos_runtime::machine::tokens::{check_user_name, hash, new_token};
 use paxos_runtime::node::Consistency;
 use paxos_store::{Account, Permission, Required, TokenChange, UserChange, Users};
 use std::fmt::Debug;
@@ -78,7 +78,7 @@ pub(crate) struct UserAdmin {
 
 impl UserAdmin {
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, store: Arc<Store>, audit: Arc<AuditLog>) -> UserAdmin {
-        UserAdmin { passwords: PasswordHasher::new(node.deployment.serving.bcrypt_cost), node, auth, store, audit }
+        UserAdmin { passwords: PasswordHasher::new(node.deployment.store.bcrypt_cost), node, auth, store, audit }
     }
 
     /// Returns all users, and whether their permissions are enforced.

@@ -43,7 +43,7 @@ pub(crate) struct Authorizer {
 
 impl Authorizer {
     pub(crate) fn new(node: Arc<Node>) -> Authorizer {
-        let logins = LoginTokenVerifier::new(&node.deployment.serving);
+        let logins = LoginTokenVerifier::new(&node.deployment.store);
         Authorizer { cache: UsersCache::default(), node, logins, has_pending_token: AtomicBool::new(false) }
     }
 

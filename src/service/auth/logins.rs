@@ -15,14 +15,14 @@
 
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::Caller;
+use crate::service::request::tokens::{hash, owner_tag};
+use crate::service::request::{PasswordLogin, StoreOptions};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::message::Act;
-use paxos_runtime::machine::tokens::{hash, owner_tag};
 use paxos_runtime::node::Consistency;
-use paxos_runtime::options::{PasswordLogin, ServingOptions};
 use paxos_store::{LoginAgeEstimator, LoginLifetime, Maintenance, ReadBarrierTimes, UserRolesAndPassword, Users};
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -141,10 +141,10 @@ fn verify_token<'a>(token: &str, users: &'a Users) -> Option<VerifiedToken<'a>> 
 }
 
 impl LoginTokenVerifier {
-    pub(super) fn new(serving: &ServingOptions) -> LoginTokenVerifier {
+    pub(super) fn new(options: &StoreOptions) -> LoginTokenVerifier {
         LoginTokenVerifier {
-            accepts_tokens: serving.password_login != PasswordLogin::Off,
-            lifetime: serving.login_lifetime,
+            accepts_tokens: options.password_login != PasswordLogin::Off,
+            lifetime: options.login_lifetime,
             started: Instant::now(),
             usage: Mutex::new(TokenUsage {
                 last_use: BTreeMap::new(),

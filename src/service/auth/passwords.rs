@@ -3,10 +3,10 @@
 //! One hash takes about 50 ms of CPU time. Hashes therefore wait in a shared queue, and each client
 //! host may have at most one hash per processor queued or running.
 
+use crate::service::request::tokens::hash;
 use crate::service::request::{Context, Error, UnavailableReason};
 use parking_lot::{Mutex, MutexGuard};
 use paxos_runtime::host;
-use paxos_runtime::machine::tokens::hash;
 use paxos_store::PasswordHash;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

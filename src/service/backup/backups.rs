@@ -129,7 +129,7 @@ impl BackupService {
     /// If the node is configured for it, the snapshot has this node's local state when no quorum
     /// answers. Runbooks for etcd rely on that to rebuild a lost cluster.
     pub(crate) async fn stream_etcd_snapshot(&self, context: &Context<'_>) -> Result<EtcdSnapshotStream, Error> {
-        let consistency = match self.node.deployment.serving.snapshots_without_quorum {
+        let consistency = match self.node.deployment.store.snapshots_without_quorum {
             true => self.node.strongest_available_consistency(context).await,
             false => Consistency::Linearizable,
         };
@@ -143,7 +143,7 @@ impl BackupService {
         // started. Such a node may lack writes that it had served before the restart.
         let state = self.auth.read_state_if_authorized(context, &Required::Admin, consistency).await?;
         state.machine.check_no_unfinished_restore()?;
-        let is_open = self.node.deployment.serving.is_auth_open;
+        let is_open = self.node.deployment.store.is_auth_open;
         state.machine.users().authorize_reading_password_hashes(&context.caller.to_store_caller(), is_open)?;
         if consistency == Consistency::Local {
             let revision = state.machine.revision();

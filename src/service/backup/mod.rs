@@ -8,6 +8,7 @@ pub mod format;
 mod local;
 mod pipe;
 mod restore;
+pub mod restore_size;
 pub(crate) mod revision_jump;
 mod stored;
 

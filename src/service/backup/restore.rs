@@ -55,7 +55,7 @@ impl BackupService {
     /// Begins a restore by raising the revision above any that the old cluster can have reached.
     /// `revision` is the old cluster's last known revision. Returns the new revision.
     pub(crate) async fn begin_restore(&self, context: &Context<'_>, revision: Revision) -> Result<Revision, Error> {
-        let jump = self.node.deployment.serving.revision_jump;
+        let jump = self.node.deployment.store.revision_jump;
         let fields = jump.restore_begin_revision_and_clock(revision, revision_jump::unix_time_us());
         let begin = Restore::Begin { revision: fields.revision, clock: fields.clock };
         let raised = self.submit_restore_request(context, "begin", begin).await?;

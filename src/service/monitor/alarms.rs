@@ -16,7 +16,7 @@ impl Monitor {
     /// Returns whether an alarm of this `kind` is in effect at this node. `NoSpace` is also in
     /// effect if nobody has raised it, but the node is out of disk space or memory.
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
-        self.node.health_samples().request_constraints().alarms[kind as usize]
+        self.node.gauges().constraints().alarms[kind as usize]
             || kind == AlarmKind::NoSpace && self.is_out_of_disk_or_memory()
     }
 

@@ -39,7 +39,10 @@ pub(super) struct StoreLimits {
 impl StoreLimits {
     pub(super) fn of_state(state: &AppliedState) -> StoreLimits {
         StoreLimits {
-            key_bytes: shared_limits::KeyBytes::of(&state.machine),
+            key_bytes: shared_limits::KeyBytes {
+                state_bytes: state.machine.current_keys_disk_bytes(),
+                etcd_bytes: state.machine.current_keys_etcd_bytes(),
+            },
             memory: LimitUse::of_bytes(state.machine.data_memory_bytes(), predicted_data_limit(state)),
             leases: state.machine.leases().len(),
         }

@@ -7,6 +7,7 @@ use super::diagnosis::status::{MemoryUsage, ReportedHealth};
 use super::sampler::HealthSampler;
 use super::shared_limits::{SharedLimits, StoreLimits};
 use crate::service::auth::Authorizer;
+use crate::service::backup::restore_size::RestoreLimits;
 use crate::service::node::{About, AppliedState, Node};
 use crate::service::request::{Context, Error, UnavailableReason};
 use crate::service::store::Store;
@@ -14,12 +15,12 @@ use crate::service::watch::Watches;
 use futures_util::future::OptionFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_machine::store::OperationTotals;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::host::{self, PerProcess};
-use paxos_runtime::machine::OperationTotals;
 use paxos_runtime::memory;
 use paxos_runtime::node::{Consistency, Status, gauges, shared_limits};
-use paxos_runtime::storage::RestoreLimits;
+use paxos_runtime::storage::STORE_FILE;
 use paxos_runtime::telemetry::metrics;
 use paxos_store::{Mvcc, Required, Revision};
 use std::collections::BTreeMap;
@@ -35,6 +36,9 @@ const DISK_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a status request waits for the node's event loop to provide the state machine's state.
 /// With the grace period that the node adds to each deadline, the total wait is at most one second.
 const APPLIED_STATE_TIMEOUT: Duration = Duration::from_millis(750);
+/// A file system is nearly full if less than this is left for the node, and less than a fifth.
+/// That is at least twice the margin at which puts are refused.
+const NEARLY_FULL_FREE_BYTES: u64 = 256 << 20;
 
 /// Statistics of the store.
 #[derive(Clone, Copy, Default)]
@@ -248,8 +252,12 @@ impl Monitor {
     pub(super) async fn collect_local_status(&self, with_health_samples: bool) -> impl Fn() -> NodeStatus {
         let probe = OptionFuture::from(with_health_samples.then(|| self.sampler.probe_disk_and_peers()));
         let data = &self.node.about.data;
-        let (store_bytes, file_system, revisions, probed) =
-            tokio::join!(bytes_on_disk(data), query_file_system_info(data), self.store_stats(), probe);
+        let (store_bytes, file_system, revisions, probed) = tokio::join!(
+            bytes_on_disk(data),
+            query_file_system_info(data, self.node.health_samples().disk_space().0.used),
+            self.store_stats(),
+            probe
+        );
         let has_state_timed_out = revisions.is_err();
         let revisions = revisions.ok().flatten();
         move || {
@@ -383,12 +391,16 @@ impl Monitor {
             refuses,
             fenced,
             store_bytes,
+            file_system,
             revisions,
             has_state_timed_out,
             ..
         } = status;
         gauges::set_node_gauges(about.node, &replica, self.node.queue_lengths(), store_bytes);
         self.set_store_gauges((!has_state_timed_out).then(|| revisions.unwrap_or_default()));
+        if let Some(FileSystemInfo { nearly_full, .. }) = file_system {
+            ::metrics::gauge!("paxos_disk_nearly_full", "node" => about.node.to_string()).set(u8::from(nearly_full));
+        }
         self.set_quorum_gauges(&replica, &voters);
         shared_limits::set_gauges(about.node, &self.shared_limits.measure(revisions.map(|it| it.limits)));
         self.sampler.set_link_gauges(members.keys().copied());
@@ -448,7 +460,7 @@ impl Monitor {
             database_bytes: self.database_bytes(status.revisions),
             quota_bytes: self.quota_bytes(status.revisions),
             keys,
-            operations: self.node.health_samples().operations.totals(),
+            operations: self.node.gauges().operations.totals(),
         }
     }
 
@@ -509,21 +521,30 @@ pub(crate) struct FileSystemInfo {
     /// restarts.
     id: u32,
     free_bytes: u64,
+    /// Whether the node has little space left to grow into, counting the unused pages of its own
+    /// database.
+    nearly_full: bool,
 }
 
-async fn query_file_system_info(directory: &Path) -> Option<FileSystemInfo> {
+/// `used_bytes` is the size of the pages that the database uses.
+async fn query_file_system_info(directory: &Path, used_bytes: u64) -> Option<FileSystemInfo> {
     static FILE_SYSTEM_QUERY_SEMAPHORE: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(1));
     let directory = directory.to_owned();
     query_disk_with_timeout(FILE_SYSTEM_QUERY_SEMAPHORE.get(), DISK_QUERY_TIMEOUT, move || {
         if let Some(machine) = host::simulated() {
             let id = crc32fast::hash(machine.address().to_string().as_bytes());
-            return Some(FileSystemInfo { id, free_bytes: machine.free_disk_bytes(&directory) });
+            return Some(FileSystemInfo { id, free_bytes: machine.free_disk_bytes(&directory), nearly_full: false });
         }
         let host = paxos_runtime::platform::boot_id()?;
         let device = directory.metadata().ok()?.dev();
         let status = rustix::fs::statvfs(&directory).ok()?;
         let id = crc32fast::hash(format!("{host}{device}").as_bytes());
-        Some(FileSystemInfo { id, free_bytes: status.f_bavail.saturating_mul(status.f_frsize) })
+        let [free_bytes, size] =
+            [status.f_bavail, status.f_blocks].map(|blocks| blocks.saturating_mul(status.f_frsize));
+        let unused_bytes =
+            directory.join(STORE_FILE).metadata().map_or(0, |file| file.len()).saturating_sub(used_bytes);
+        let nearly_full = free_bytes.saturating_add(unused_bytes) < NEARLY_FULL_FREE_BYTES.min(size / 5);
+        Some(FileSystemInfo { id, free_bytes, nearly_full })
     })
     .await
 }

@@ -5,10 +5,10 @@
 
 use super::diagnosis::{self, Answer, Diagnosis};
 use super::status::{CachedDiagnosis, Monitor, NodeStatus};
+use crate::service::request::tokens::peer_token;
 use crate::service::request::{Context, Error};
 use paxos_runtime::cluster::peer_client::{self, PeerClient};
 use paxos_runtime::host;
-use paxos_runtime::machine::tokens::peer_token;
 use paxos_runtime::node::Consistency;
 use paxos_store::Required;
 use serde_json::Value;

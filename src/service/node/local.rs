@@ -3,10 +3,12 @@
 
 use super::admission::AdmissionControl;
 use super::reads::ReadQueue;
+use crate::service::request::{StoreOptions, WATCH_PROGRESS};
 use parking_lot::Mutex;
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::settings::Settings;
+use paxos_machine::store::StoreGauges;
 use paxos_runtime::StoredOf;
 use paxos_runtime::cluster::removal::is_credible;
 use paxos_runtime::cluster::{Member, Members};
@@ -15,17 +17,18 @@ use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::node::health_samples::HealthSamples;
 use paxos_runtime::node::{Common, NodeHandle, Status, Timeouts};
-use paxos_runtime::options::{CertificateLogin, Options, RequestLimitOverrides, ServingOptions, TlsMode};
+use paxos_runtime::options::{CertificateLogin, Options, ServingOptions, TlsMode};
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
 use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
 use paxos_runtime::transport::{AddressBook, DiskRefusals, PeerVersions};
-use paxos_store::{Mvcc, RequestLimits, Revision};
+use paxos_store::delegation::ForwardedLeaseRenewals;
+use paxos_store::{Mvcc, Reply, RequestLimits, Revision};
 use stateright::actor::Id;
 use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -78,9 +81,7 @@ pub(crate) struct NodeEnvironment {
     pub(crate) is_closed: bool,
     /// The interval between progress notifications, for watches that request them.
     pub(crate) progress_interval: Duration,
-    /// The limits on the size of a request that this node's own flags set. They override the
-    /// cluster's settings.
-    pub(crate) own_limits: RequestLimitOverrides,
+    pub(crate) store: StoreOptions,
 }
 
 /// Describes a node loop that runs on its own, without peer connections or TLS.
@@ -101,8 +102,8 @@ impl Default for NodeEnvironment {
             takes_certificates: false,
             is_exposed: false,
             is_closed: false,
-            progress_interval: paxos_runtime::options::WATCH_PROGRESS,
-            own_limits: RequestLimitOverrides::default(),
+            progress_interval: WATCH_PROGRESS,
+            store: StoreOptions::default(),
         }
     }
 }
@@ -114,7 +115,12 @@ impl NodeEnvironment {
     }
 
     /// Returns the deployment of a node that was started with `config`.
-    pub(crate) fn from_running(running: &Running<Mvcc>, config: &Options, is_exposed: bool) -> NodeEnvironment {
+    pub(crate) fn from_running(
+        running: &Running<Mvcc>,
+        config: &Options,
+        store: &StoreOptions,
+        is_exposed: bool,
+    ) -> NodeEnvironment {
         let tls = config.tls.as_ref();
         let serving = config.serving.clone();
         let takes_certificates = serving.tls.login != CertificateLogin::Off
@@ -134,10 +140,17 @@ impl NodeEnvironment {
             takes_certificates,
             is_exposed,
             is_closed,
-            progress_interval: config.watch_progress,
-            own_limits: config.own_limits,
+            progress_interval: store.watch_progress.unwrap_or(WATCH_PROGRESS),
+            store: store.clone(),
         }
     }
+}
+
+/// The renewals that this node has delegated to the leader.
+pub(super) struct Delegations {
+    pub(super) waiting: Mutex<ForwardedLeaseRenewals<oneshot::Sender<Option<Reply>>>>,
+    /// The number of slots that the leader had applied when it last answered one.
+    pub(super) leader_applied: AtomicU64,
 }
 
 /// The service's access to the local node. Its methods check no permissions, so the API handlers
@@ -165,6 +178,7 @@ pub(crate) struct Node {
     pub(super) awaits_initial_snapshot: AtomicBool,
     /// Whether a linearizable read has succeeded since this node started.
     pub(super) has_caught_up: AtomicBool,
+    pub(super) delegations: Delegations,
     pub(crate) about: Arc<About>,
     pub(crate) deployment: NodeEnvironment,
     /// The members with their addresses.
@@ -206,6 +220,10 @@ impl Node {
             reads: Default::default(),
             awaits_initial_snapshot,
             has_caught_up: Default::default(),
+            delegations: Delegations {
+                waiting: ForwardedLeaseRenewals::new(rand::random()).into(),
+                leader_applied: 0.into(),
+            },
             about: Arc::new(about),
             deployment,
             members,
@@ -245,6 +263,11 @@ impl Node {
         &self.health_samples
     }
 
+    /// Returns what the node loop reports about the applied store.
+    pub(crate) fn gauges(&self) -> &StoreGauges {
+        &self.handle.gauges
+    }
+
     /// Returns the timeouts that are currently in effect.
     pub(crate) fn timeouts(&self) -> Timeouts {
         self.health_samples.timeouts()
@@ -252,8 +275,8 @@ impl Node {
 
     /// Returns this node's limits on the size of a request.
     pub(crate) fn request_limits(&self) -> RequestLimits {
-        let settings = self.health_samples().request_constraints().limits;
-        self.deployment.own_limits.effective_limits(settings.unwrap_or_default())
+        let settings = self.gauges().constraints().limits;
+        self.deployment.store.own_limits.effective_limits(settings.unwrap_or_default())
     }
 
     /// Returns whether this node refuses new values because it is out of memory.

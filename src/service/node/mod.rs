@@ -8,6 +8,7 @@ mod barriers;
 mod delegation;
 mod gate;
 mod local;
+pub(super) mod peer_messages;
 mod reads;
 mod submit;
 

@@ -215,12 +215,12 @@ impl Node {
     /// Returns the number of leases at which this node refuses grants, or `None` if the store
     /// limits that number itself.
     pub(crate) fn leases_max(&self) -> Option<usize> {
-        let is_limited_here = self.health_samples().request_constraints().leases.is_some();
+        let is_limited_here = self.gauges().constraints().leases.is_some();
         is_limited_here.then(|| MemoryFootprint::leases_max(self.memory_gauge().quota_bytes()))
     }
 
     fn check_memory_for_lease(&self) -> Result<(), Error> {
-        let leases = self.health_samples().request_constraints().leases;
+        let leases = self.gauges().constraints().leases;
         let Some((leases, _)) = leases.zip(self.leases_max()).filter(|(leases, max)| leases >= max) else {
             return Ok(());
         };

@@ -2,7 +2,7 @@
 
 use super::error::{Error, RejectionReason, UnknownOutcomeReason};
 use super::session_name::SessionName;
-use paxos_runtime::machine::tokens::{hash, peer_token};
+use super::tokens::{hash, peer_token};
 use paxos_runtime::tls::{ClientCertificate, Holder};
 use paxos_store::{Permission, Required, Users};
 use std::fmt;

@@ -7,6 +7,8 @@ mod error;
 mod idempotency_key;
 mod key;
 mod session_name;
+mod store_options;
+pub(crate) mod tokens;
 mod user_change;
 mod write;
 
@@ -17,5 +19,6 @@ pub(crate) use error::{Error, RejectionReason, UnavailableReason, UnknownOutcome
 pub(crate) use idempotency_key::{IdempotencyKey, hash_idempotency_key};
 pub(crate) use key::Key;
 pub(crate) use session_name::SessionName;
+pub use store_options::{PasswordLogin, RequestLimitOverrides, StoreOptions, WATCH_PROGRESS};
 pub(crate) use user_change::{UserChangeOutcome, UserChangeResult};
 pub(crate) use write::{VersionCondition, WriteRequest, WriteResult, fail_if_write_skips_version, has_condition};

@@ -5,8 +5,8 @@
 //! signature is derived from the user table's secret if a user opened the session, and otherwise
 //! from the cluster ID. The new cluster has a new secret and a new ID, so its signatures differ.
 
+use super::tokens::{has_owner_tag_format, owner_tag};
 use paxos_consensus::replica::message::SessionId;
-use paxos_runtime::machine::tokens::{has_owner_tag_format, owner_tag};
 use paxos_store::{Caller, User, Users};
 use std::fmt::{self, Debug, Display};
 use std::str::FromStr;

@@ -168,7 +168,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
         self.auth.check_permissions_early(context, consistency, || read.required()).await?;
-        self.node.health_samples().operations.count_read(&read);
+        self.node.gauges().operations.count_read(&read);
         let is_point_read = match &read {
             Read::Get(_) | Read::Lease { keys: false, .. } => true,
             // A read at an old revision is not a cheap point read, because it visits all later

@@ -5,7 +5,7 @@
 use super::answers::{INLINE_READ_KEYS_MAX, sort_memory_bytes_max};
 use super::calls::Store;
 use crate::service::request::{Context, Error, UnavailableReason};
-use paxos_runtime::memory::{self, MEMORY_BYTES_PER_DELETED_KEY};
+use paxos_machine::store::{MEMORY_BYTES_PER_DELETED_KEY, deletion_record_memory_bytes};
 use paxos_runtime::telemetry::log_throttle;
 use paxos_store::{KeyRange, Mvcc, Operation, Record, Request, Txn};
 
@@ -60,7 +60,7 @@ impl Store {
     /// reserved for deletions.
     pub(super) async fn check_memory_needs(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
         let upper_bound = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
-        let lacks_headroom = self.node.health_samples().request_constraints().lacks_headroom;
+        let lacks_headroom = self.node.gauges().constraints().lacks_headroom;
         let sorted_max = sort_memory_bytes_max(self.node.memory_gauge());
         let estimate = move |request: &Request, count: RangeKeyCountFn<'_>, as_short_keys: RangeKeyCountFn<'_>| {
             let deleted = if lacks_headroom { deleted_key_count_max(request, as_short_keys) } else { 0 };
@@ -76,9 +76,8 @@ impl Store {
             return Ok(request);
         }
         let count = move |store: &Mvcc, _: &_| {
-            let bytes = |keys: &KeyRange| {
-                store.records(keys).map(|it| memory::deletion_record_memory_bytes(&it.key)).sum::<u64>()
-            };
+            let bytes =
+                |keys: &KeyRange| store.records(keys).map(|it| deletion_record_memory_bytes(&it.key)).sum::<u64>();
             (
                 estimate(&request, &|keys| store.count(keys) as u64, &|keys| {
                     bytes(keys) / MEMORY_BYTES_PER_DELETED_KEY

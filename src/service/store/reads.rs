@@ -77,7 +77,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<KeyReadResult, Error> {
         let read = Read::Get(key.bytes().clone());
-        self.node.health_samples().operations.count_read(&read);
+        self.node.gauges().operations.count_read(&read);
         let (returned, applied) = self.query(context, read, consistency).await?;
         match &returned.result {
             Ok(Response::Record(record)) => {

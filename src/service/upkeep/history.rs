@@ -10,7 +10,7 @@
 //! | deleted values | the leader | the revision that a client compacted to, if it deleted much |
 //!
 //! The leader also frees the records of compacted revisions (a *sweep*), and makes the store forget
-//! old idempotency keys.
+//! old idempotency keys and tombstones.
 
 use super::tombstones;
 use futures_util::future::join_all;
@@ -262,7 +262,9 @@ impl CompactionPolicy {
 /// [`Mvcc::history_bytes`].
 pub(crate) fn history_bytes_max_on_disk(health_samples: &HealthSamples, store: &Mvcc) -> u64 {
     let in_pages = health_samples.data_space().history_bytes_max(store.current_keys_disk_bytes());
-    health_samples.etcd_quota().map_or(in_pages, |quota| quota.history_bytes_max(store).min(in_pages))
+    let Some(quota) = health_samples.etcd_quota() else { return in_pages };
+    let ratio = store.history_bytes().max(1) as f64 / store.history_etcd_bytes().max(1) as f64;
+    in_pages.min((quota.history_bytes_max(store.current_keys_etcd_bytes()) as f64 * ratio) as u64)
 }
 
 /// Periodically proposes the compactions and other maintenance commands that are due under
@@ -274,9 +276,10 @@ pub(crate) async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, l
     let mut memory_checked_at = begun;
     let mut space_checked_at = begun;
     let mut has_swept = false;
+    let mut has_collected = false;
     let mut logged_at = None;
     loop {
-        if !has_swept {
+        if !has_swept && !has_collected {
             sleep(COMPACTION_CHECK_INTERVAL.min(CounterSamples::check_interval(&limits))).await;
         }
         let state = node.applied_states().next().await.ok()?;
@@ -308,6 +311,8 @@ pub(crate) async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, l
             }
         }
         let should_sweep = (has_swept || space_checked_at == now) && policy.is_leader && store.needs_sweep();
+        has_collected =
+            policy.is_leader && tombstones::collect_beyond_limits(node, &state, limits.tombstones_max).await;
         drop(state);
         for (command, shortage) in due {
             let is_applied = submit_in_shared_session(node, Act::Apply(command.clone().into())).await.is_some();

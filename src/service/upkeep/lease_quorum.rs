@@ -5,10 +5,12 @@
 //! ([`NodeHandle::inspect`]), and the messages pass large values: see
 //! `crates/runtime/src/transport/peers/reverse.rs`.
 
+use crate::service::node::peer_messages::LeaseMessage;
 use parking_lot::Mutex;
 use parking_lot::MutexGuard;
-use paxos_runtime::node::LeaseMessage;
-use paxos_runtime::node::NodeHandle;
+use paxos_consensus::identity::Participation;
+use paxos_consensus::replica::State;
+use paxos_runtime::node::{Lane, Listening, NodeHandle};
 use paxos_runtime::telemetry::log_throttle::count_dropped;
 use paxos_store::delegation::{ForwardedLeaseRenewals, Ticket};
 use paxos_store::lease_driver;
@@ -18,7 +20,7 @@ use stateright::actor::Id;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 /// How long a node waits for the voters, besides [`ANSWER_TIMEOUT_ROUND_TRIPS`]. It is enough for
@@ -59,12 +61,11 @@ impl fmt::Debug for LeaseQuorum {
 /// Connects a voter to its node until it is dropped.
 pub(super) struct AttachedVoter<'a> {
     quorum: &'a LeaseQuorum,
-    node: &'a NodeHandle<Mvcc>,
+    _listening: Listening<'a>,
 }
 
 impl Drop for AttachedVoter<'_> {
     fn drop(&mut self) {
-        self.node.lease_channels.set_handler(None);
         *self.quorum.node.lock() = None;
     }
 }
@@ -76,6 +77,10 @@ impl Drop for OpenRound<'_> {
     fn drop(&mut self) {
         self.0.rounds.lock().end(self.1);
     }
+}
+
+fn view_of(node: Id, replica: &State<Mvcc>, participation: Participation) -> ReplicaView<'_> {
+    ReplicaView { node: node.into(), participation, state: &replica.executor, log: &replica.durable.log }
 }
 
 fn voters(node: &NodeHandle<Mvcc>) -> Option<Vec<Id>> {
@@ -99,18 +104,33 @@ impl LeaseQuorum {
         let shared = Arc::new(node.clone());
         *self.node.lock() = Some(shared.clone());
         let quorum = self.clone();
-        node.lease_channels
-            .set_handler(Some(Arc::new(move |peer, message| quorum.handle_message(&shared, peer, message))));
-        AttachedVoter { quorum: self, node }
+        let listening = node.side_channels.listen(Lane::Reverse, move |peer, payload| {
+            LeaseMessage::decode(payload).map(|message| quorum.handle_message(&shared, peer, message)).is_some()
+        });
+        AttachedVoter { quorum: self, _listening: listening }
     }
 
-    fn handle_message(self: &Arc<Self>, node: &NodeHandle<Mvcc>, peer: Id, message: LeaseMessage) {
+    /// Shows the voter the replica's log, from which it tells a change of learners from one of
+    /// voters.
+    pub(super) async fn notice_replica(self: &Arc<Self>, node: &NodeHandle<Mvcc>) {
+        let (done, noticed) = oneshot::channel();
+        let quorum = self.clone();
+        let id = node.id;
+        node.inspect(move |replica, participation| {
+            quorum.voter().notice(view_of(id, replica, participation));
+            let _ = done.send(());
+        });
+        let _ = noticed.await;
+    }
+
+    fn handle_message(self: &Arc<Self>, node: &Arc<NodeHandle<Mvcc>>, peer: Id, message: LeaseMessage) {
         match message {
             LeaseMessage::Question { .. } if !node.is_listed(peer) => count_dropped("unlisted"),
             LeaseMessage::Question { ticket, question } => {
-                let reverse = node.lease_channels.clone();
+                let sender = node.clone();
                 let reply = move |answer| {
-                    if !reverse.send(peer, LeaseMessage::Answer { ticket, answer }.encode()) {
+                    if !sender.send_side_message(peer, Lane::Reverse, &LeaseMessage::Answer { ticket, answer }.encode())
+                    {
                         count_dropped("not_connected");
                     }
                 };
@@ -134,10 +154,9 @@ impl LeaseQuorum {
         reply: impl FnOnce(VoterAnswer) + Send + 'static,
     ) -> bool {
         let quorum = self.clone();
-        let number = node.id.into();
+        let id = node.id;
         node.inspect(move |replica, participation| {
-            let view = ReplicaView { node: number, participation, state: &replica.executor, log: &replica.durable.log };
-            let answer = quorum.voter().answer(&question, view);
+            let answer = quorum.voter().answer(&question, view_of(id, replica, participation));
             reply(answer);
         })
     }
@@ -155,7 +174,7 @@ impl LeaseQuorum {
         let frame = LeaseMessage::Question { ticket: round.1, question: question.clone() }.encode();
         let mut round_trip = Duration::ZERO;
         for peer in voters.iter().copied().filter(|voter| *voter != node.id) {
-            if node.lease_channels.send(peer, frame.clone()) {
+            if node.send_side_message(peer, Lane::Reverse, &frame) {
                 round_trip = round_trip.max(node.round_trip(peer));
             } else {
                 tally.record(peer.into(), VoterAnswer::default());

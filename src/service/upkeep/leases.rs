@@ -146,6 +146,9 @@ pub(crate) async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -
         // Subscribe to the applied states just long enough to get one. A permanent subscription
         // would slow down every write.
         let Ok(state) = node.applied_states().next().await else { continue };
+        if timers.quorum.voter().has_missed_change(&state) {
+            timers.quorum.notice_replica(node).await;
+        }
         let allowance_ms = node.timeouts().add_request_latency_ms(0);
         let round_trip_ms = longest_round_trip_to_a_voter(node).as_millis() as u32;
         let tick = |counted_until: &mut Instant| {

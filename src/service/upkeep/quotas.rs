@@ -3,15 +3,14 @@
 //! The node records its memory quota and its request size limit in the log. A leader that runs out
 //! of memory hands the leadership over to a voter with a larger quota.
 
+use crate::service::request::RequestLimitOverrides;
 use paxos_consensus::replica::message::Act;
 use paxos_runtime::cluster::maintenance::{submit_in_shared_session, wait_for_lowest_level};
 use paxos_runtime::host;
-use paxos_runtime::machine::RuntimeMachine;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::MemoryHeadroom;
 use paxos_runtime::memory::{self, MemoryPressure};
 use paxos_runtime::node::NodeHandle;
-use paxos_runtime::options::RequestLimitOverrides;
 use paxos_store::{DeclaredNodeLimits, Maintenance, Mvcc};
 use stateright::actor::Id;
 use std::time::Duration;
@@ -36,7 +35,9 @@ fn memory_to_delete_largest_lease(store: &Mvcc, memory: Gauge) -> u64 {
     // Skip the scan while less than an eighth of the memory limit is in use. The threshold is this
     // low because deleting long keys takes several times as much memory as the keys themselves.
     let may_matter = memory::used().is_some_and(|used| used > memory.limit() / 8);
-    let of_lease = |(id, _)| store.keys_of(id).iter().map(|key| memory::deletion_record_memory_bytes(key)).sum::<u64>();
+    let of_lease = |(id, _)| {
+        store.keys_of(id).iter().map(|key| paxos_machine::store::deletion_record_memory_bytes(key)).sum::<u64>()
+    };
     store.leases().take_while(|_| may_matter).map(of_lease).max().unwrap_or(0)
 }
 
@@ -90,9 +91,8 @@ async fn record_node_limits_in_log(node: &NodeHandle<Mvcc>, number: u64, limits:
             request_bytes: limits.bytes,
         });
         let is_declared = declaration == Some(state.machine.declared_node_limits(number));
-        let count = Some(state)
-            .filter(|it| Mvcc::request_constraints(it).lacks_headroom)
-            .map(|it| host::spawn_blocking(move || memory_to_delete_largest_lease(&it.machine, memory)));
+        let count = paxos_machine::store::lacks_headroom(&state)
+            .then(|| host::spawn_blocking(move || memory_to_delete_largest_lease(&state.machine, memory)));
         memory.set_reserved_bytes(if let Some(count) = count { count.await.unwrap_or(0) } else { 0 });
         if let Some(declaration) = declaration.filter(|_| !is_declared) {
             submit_in_shared_session(node, Act::Apply(Maintenance::Declare(number, declaration).into())).await;

@@ -1,36 +1,30 @@
-//! Removes tombstones when they fill a store.
-//!
-//! The option `tombstones_max` limits only their number. A tombstone holds its key twice, so the
-//! tombstones of long keys can take more space than the keys did. Deleting keys would then leave a
-//! full store full.
+//! Proposes to remove tombstones when there are too many, or when they take too much memory or disk
+//! space: see [`TombstoneLimits`].
 
-use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::message::Act;
 use paxos_runtime::cluster::maintenance::submit_in_shared_session;
 use paxos_runtime::host;
 use paxos_runtime::node::NodeHandle;
-use paxos_store::{Bytes, Command, ItemKey, Mvcc};
+use paxos_store::{Mvcc, TombstoneLimits};
 use std::sync::Arc;
 
-/// In a nearly full store, the tombstones may take the store's limit divided by this number.
+/// Tombstones may take the memory quota divided by this number, and as much of a nearly full disk.
 const TOMBSTONE_SHARE_DIVISOR: u64 = 32;
-/// The disk space of a tombstone beside the two copies of its key, in bytes.
-const TOMBSTONE_OVERHEAD_BYTES: u64 = 40;
+/// A command that removed more tombstones would delay the heartbeats of the nodes that apply it.
+const TOMBSTONES_PER_COMMAND_MAX: usize = 4096;
 
-/// Returns how many of the tombstones of `store` to keep, or `None` if all fit into `bytes_max`.
-/// Half of that space is freed, so that this is not needed after each delete.
-fn tombstones_to_keep(store: &Mvcc, bytes_max: u64) -> Option<u64> {
-    let after = ItemKey::Deleted(Bytes::default());
-    let sizes = store.items(Some(&after)).map_while(|(place, _)| match place {
-        ItemKey::Deleted(key) => Some(2 * key.len() as u64 + TOMBSTONE_OVERHEAD_BYTES),
-        _ => None,
-    });
-    let bytes: u64 = sizes.sum();
-    (bytes > bytes_max).then(|| (store.tombstones() as f64 * bytes_max as f64 / bytes as f64 / 2.0) as u64)
+/// Removes some of the oldest tombstones if they exceed `count` or their share of the cluster's
+/// memory. Returns whether it has.
+pub(super) async fn collect_beyond_limits(node: &NodeHandle<Mvcc>, state: &Executor<Mvcc>, count: usize) -> bool {
+    let bytes = Mvcc::cluster_memory_quota(state).unwrap_or(node.memory.quota_bytes()) / TOMBSTONE_SHARE_DIVISOR;
+    let limits = TombstoneLimits { count, bytes, per_command: TOMBSTONES_PER_COMMAND_MAX };
+    let Some(command) = state.machine.tombstone_collection(limits) else { return false };
+    submit_in_shared_session(node, Act::Apply(command)).await.is_some()
 }
 
 /// Removes the oldest tombstones if this node's store is nearly full, and they exceed their share.
+/// One command removes all of them, because each commit of a full disk is slow.
 pub(super) async fn collect_if_short_of_space(node: &NodeHandle<Mvcc>, state: Arc<Executor<Mvcc>>) {
     let health_samples = node.health_samples();
     let limit = health_samples.disk_space().0.limit;
@@ -39,10 +33,10 @@ pub(super) async fn collect_if_short_of_space(node: &NodeHandle<Mvcc>, state: Ar
     if state.machine.tombstones() == 0 || !is_short {
         return;
     }
-    let bytes_max = limit / TOMBSTONE_SHARE_DIVISOR;
-    if let Ok(Some(keep)) = host::spawn_blocking(move || tombstones_to_keep(&state.machine, bytes_max)).await
-        && submit_in_shared_session(node, Act::Apply(Command::Collect { keep })).await.is_some()
+    let limits = TombstoneLimits { count: usize::MAX, bytes: limit / TOMBSTONE_SHARE_DIVISOR, per_command: usize::MAX };
+    if let Ok(Some(command)) = host::spawn_blocking(move || state.machine.tombstone_collection(limits)).await
+        && submit_in_shared_session(node, Act::Apply(command)).await.is_some()
     {
-        tracing::info!(keep, "the store is nearly full: removed the oldest tombstones of deleted keys to free space");
+        tracing::info!("the store is nearly full: removed the oldest tombstones of deleted keys to free space");
     }
 }

@@ -28,7 +28,7 @@ const DEFAULT_RETENTION_TIME: Duration = Duration::from_secs(300);
 /// limit in `aging_revision`: a revision that was current at most half of the retention time ago.
 fn estimate_expiring_revision(node: &Node, state: &AppliedState, aging_revision: Revision) -> Revision {
     let store = &state.machine;
-    let retention = node.deployment.serving.history_retention;
+    let retention = node.deployment.store.history_retention;
     let history_bytes = store.history_bytes();
     let current = store.revision();
     let (_, free_space) = node.health_samples().disk_space();
@@ -68,7 +68,7 @@ pub(super) async fn publish_expiring_revision(node: Arc<Node>, expiring: watch::
     if node.deployment.progress_interval <= EXPIRY_ESTIMATE_INTERVAL {
         return;
     }
-    let age = if let Some(HistoryRetention::Time(ms)) = node.deployment.serving.history_retention {
+    let age = if let Some(HistoryRetention::Time(ms)) = node.deployment.store.history_retention {
         Duration::from_millis(ms)
     } else {
         DEFAULT_RETENTION_TIME

@@ -1,12 +1,13 @@
 //! Groups of watches that share one client stream. A single task polls them in turn.
 
-use super::streams::{EventOptions, PolledEvents, Watcher, WatcherNotifier};
+use super::dispatcher::advance;
+use super::streams::{EventOptions, HistoryHold, PolledEvents, Watcher, WatcherNotifier};
 use super::watches::Watches;
 use crate::service::request::{Context, Error, WithRevision};
 use paxos_consensus::replica::ballot::Slot;
 use paxos_runtime::node::Consistency;
 use paxos_store::dispatcher::common_progress_revision;
-use paxos_store::{KeyRange, Required, Revision};
+use paxos_store::{KeyRange, Required, Revision, WatchStart};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::coop::consume_budget;
@@ -48,13 +49,11 @@ impl Watches {
         WatchGroup { watches: self.clone(), notifier: Arc::default(), watchers: BTreeMap::new(), last_polled: 0 }
     }
 
-    /// Returns the revision after which a watch of etcd's API begins, if it is requested now and
-    /// names no start revision. Returns `None` if the watch begins at its read barrier instead.
-    ///
-    /// etcd creates a watch at once, so its clients write without waiting for the response. A watch
-    /// must show those writes, however long its barrier takes.
-    pub(crate) fn revision_at_request(&self) -> Option<Revision> {
-        self.node.revision_if_caught_up()
+    /// Notes that a client has just asked for a watch.
+    pub(crate) fn note_request(&self) -> WatchArrival {
+        let revision = self.node.revision_if_caught_up();
+        let next = revision.unwrap_or_else(|| self.node.applied_revision()) + 1;
+        WatchArrival { revision, _history: self.streams.hold_history(next) }
     }
 
     /// Waits until this node has applied every write acknowledged so far (a linearizable read
@@ -62,25 +61,21 @@ impl Watches {
     /// has requested so far can start from that position.
     pub(crate) async fn read_barrier(&self, context: &Context<'_>) -> Result<ReadBarrierPosition, Error> {
         self.auth.refuse_anonymous_if_removed(context, &self.auth.published_permissions(context).await?)?;
-        let mut revision = Revision::MAX;
-        // A new watch starts after the revision at which the barrier passed. By the time a lagging
-        // member passes the barrier, it may have applied much later writes, and the watch would
-        // miss them. So if the barrier is slow, ask the leader for its current revision, and use
-        // the lower of the two.
-        //
-        // The question is sent as a lease renewal with an empty list of leases, because the leader
-        // answers renewals at once, and the answer includes its revision.
+        let mut of_leader = None;
+        // A slow barrier suggests that this member lags, so it also asks the leader for its
+        // revision. The question is sent as a lease renewal with an empty list of leases, because
+        // the leader answers renewals at once, and the answer includes its revision.
         let ask_leader = async {
             self.node.wait_until_reply_is_late().await;
             let renewed = Box::pin(self.store.renew_leases(context, Vec::new(), None)).await;
-            revision = renewed.map_or(revision, |renewed| renewed.revision);
+            of_leader = renewed.ok().map(|renewed| renewed.revision);
             std::future::pending().await
         };
         let state = tokio::select! {
             state = self.node.state_at_consistency(context, Consistency::Linearizable) => state?,
             never = ask_leader => never,
         };
-        Ok(ReadBarrierPosition { slot: state.applied, revision: revision.min(state.machine.revision()) })
+        Ok(ReadBarrierPosition { slot: state.applied, revision: state.machine.revision(), of_leader })
     }
 }
 
@@ -90,26 +85,27 @@ impl Watches {
 pub(crate) struct ReadBarrierPosition {
     slot: Slot,
     revision: Revision,
+    of_leader: Option<Revision>,
 }
 
-impl ReadBarrierPosition {
-    /// Makes a watch begin after `revision`, which this node had applied before the barrier began.
-    /// The watch is still authorized by a state that has passed the barrier.
-    pub(crate) fn with_revision(self, revision: Revision) -> ReadBarrierPosition {
-        ReadBarrierPosition { revision, ..self }
-    }
+/// What a node knew when a client asked for a watch. Keep it until the watch is created, so that
+/// the events since then outlast a compaction.
+pub(crate) struct WatchArrival {
+    /// `None` if the node had not caught up since its start.
+    revision: Option<Revision>,
+    _history: HistoryHold,
 }
 
 impl WatchGroup {
-    /// Adds a watch on `keys` to the group, and returns the watch's number. The watch begins at
-    /// revision `start`. If `start` is 0, it begins just after the revision in `confirmed`, the
-    /// result of a read barrier. If `start` is already compacted, the first poll reports the error.
+    /// Adds a watch on `keys` to the group, and returns the watch's number. [`WatchStart`] says
+    /// where it begins. If the `requested` revision is compacted, the first poll reports the error.
     pub(crate) async fn add(
         &mut self,
         context: &Context<'_>,
+        arrival: Option<WatchArrival>,
         confirmed: ReadBarrierPosition,
         keys: KeyRange,
-        start: Revision,
+        requested: Revision,
         options: EventOptions,
     ) -> Result<WithRevision<u64>, Error> {
         let state = self.watches.node.applied_state(context.latest_deadline(), confirmed.slot).await?;
@@ -119,15 +115,16 @@ impl WatchGroup {
             &state.machine.permissions(),
         )?;
         self.watches.validate_key_range(&keys)?;
-        let revision = confirmed.revision;
-        let start = if start > 0 { start } else { revision + 1 };
-        let WithRevision { repeated, value: mut watcher, .. } =
-            self.watches.begin_watch(context, state, keys, start, Some(self.notifier.clone()))?;
+        let at_request = arrival.as_ref().and_then(|arrival| arrival.revision);
+        let start =
+            WatchStart { requested, at_request, of_leader: confirmed.of_leader, at_barrier: confirmed.revision };
+        let cursor = state.machine.watch_from(keys, start);
+        let mut watcher = self.watches.begin_watch(context, state, cursor, Some(self.notifier.clone())).await?;
         watcher.set_event_options(options);
         let number = watcher.number;
         self.watchers.insert(number, watcher);
         self.notifier.notify(number);
-        Ok(WithRevision { revision, repeated, value: number })
+        Ok(WithRevision { revision: start.created(), repeated: false, value: number })
     }
 
     /// Ends a watch. Returns the last revision up to which it has delivered all events.
@@ -184,7 +181,7 @@ impl WatchGroup {
     /// node loop does not answer by the deadline.
     pub(crate) async fn catch_up(&self, context: &Context<'_>) {
         if let Ok(state) = self.watches.node.applied_state(context.deadline, 0).await {
-            self.watches.streams.notify_of_applied_state(state);
+            advance(&self.watches.node, &self.watches.streams, &state).await;
         }
     }
 

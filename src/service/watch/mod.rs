@@ -8,6 +8,6 @@ mod keys;
 mod streams;
 mod watches;
 
-pub(crate) use group::{ReadBarrierPosition, SharedPollResult, WatchGroup, WatchPollResult};
+pub(crate) use group::{ReadBarrierPosition, SharedPollResult, WatchArrival, WatchGroup, WatchPollResult};
 pub(crate) use streams::{EventOptions, PolledEvents, Watcher};
 pub(crate) use watches::Watches;

@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! - A watcher never polls a state older than the linearizable read that started the watch.
+//! - No state that is older than the linearizable read that started a watch authorizes it.
 //! - Every batch, even an empty one, comes from a poll, and every poll authorizes the caller.
 //! - Between batches, a watcher holds neither a state nor events, and blocks no other task.
 
@@ -108,8 +108,12 @@ impl PolledEvents {
 #[derive(Default)]
 pub(super) struct RangeWatchers {
     registry: Mutex<WatcherRegistry>,
-    /// Publishes whether at least one watcher is registered on this node.
+    /// Publishes whether at least one watcher is registered on this node, or about to be.
     pub(super) has_watchers: watch::Sender<bool>,
+    /// Notified while the dispatcher keeps states from before a compaction.
+    pub(super) keeps_earlier_states: Notify,
+    /// Held while skipped states are rebuilt, so that only one task does it.
+    pub(super) rebuilding: tokio::sync::Mutex<()>,
     pub(super) index: Arc<SharedHistoryIndex>,
 }
 
@@ -122,7 +126,21 @@ struct WatcherRegistry {
     /// The numbers of the watchers that do not belong to a `WatchGroup`, and so have a connection
     /// of their own.
     ungrouped: BTreeSet<u64>,
+    /// The number of [`HistoryHold`]s.
+    holds: usize,
     last_number: u64,
+}
+
+/// Keeps the events from one revision on for a watch that is not created yet, as if it was.
+pub(super) struct HistoryHold {
+    streams: Arc<RangeWatchers>,
+    number: u64,
+}
+
+impl Drop for HistoryHold {
+    fn drop(&mut self) {
+        self.streams.unregister(self.number, |registry| registry.holds -= 1);
+    }
 }
 
 /// Wakes the task that serves one or more watchers, and records which of those watchers must poll
@@ -170,19 +188,8 @@ struct WatcherEntry {
 }
 
 impl WatcherRegistry {
-    /// Makes `state` the newest applied state, and notifies the watchers that it affects. Returns
-    /// the previous state, so that the caller can free it after releasing the lock.
-    fn notify_of_applied_state(&mut self, state: &AppliedState) -> Option<AppliedState> {
-        if self.watchers.is_empty() {
-            return None;
-        }
-        let previous = self.dispatcher.newest().cloned();
-        for number in self.dispatcher.advance(state) {
-            if let Some(entry) = self.watchers.get(&number) {
-                entry.notifier.notify(number);
-            }
-        }
-        previous
+    fn is_unused(&self) -> bool {
+        self.watchers.is_empty() && self.holds == 0
     }
 
     /// Prepares the next poll of watcher `number`, which will read the newest applied state. Fails
@@ -209,27 +216,24 @@ impl RangeWatchers {
         self.lock_registry().watchers.len()
     }
 
-    /// Registers a watcher and returns its number. The watcher will never poll a state older than
-    /// `state`.
-    fn register_watcher(&self, state: AppliedState, notifier: Arc<WatcherNotifier>) -> u64 {
+    /// Numbers a watcher or a hold that will read from revision `next` on. `insert` records it.
+    fn register(&self, next: Revision, insert: impl FnOnce(&mut WatcherRegistry, u64)) -> u64 {
         let mut registry = self.lock_registry();
-        registry.last_number += 1;
-        let number = registry.last_number;
-        registry.watchers.insert(number, WatcherEntry { notifier, ..WatcherEntry::default() });
-        let _dropped_after_unlock = registry.notify_of_applied_state(&state);
-        if registry.watchers.len() == 1 {
+        if registry.is_unused() {
             self.has_watchers.send_replace(true);
         }
-        drop(registry);
+        registry.last_number += 1;
+        let number = registry.last_number;
+        registry.dispatcher.add(number, next);
+        insert(&mut registry, number);
         number
     }
 
-    fn unregister_watcher(&self, number: u64) {
+    fn unregister(&self, number: u64, remove: impl FnOnce(&mut WatcherRegistry)) {
         let mut registry = self.lock_registry();
         registry.dispatcher.remove(number);
-        registry.watchers.remove(&number);
-        registry.ungrouped.remove(&number);
-        if registry.watchers.is_empty() {
+        remove(&mut registry);
+        if registry.is_unused() {
             self.has_watchers.send_replace(false);
             // Reset the registry but keep `last_number`, so that watcher numbers are never reused.
             // A `WatchGroup` may still hold the number of a watch that has ended.
@@ -239,10 +243,46 @@ impl RangeWatchers {
         }
     }
 
-    /// Passes a newly applied state to the watchers.
-    pub(super) fn notify_of_applied_state(&self, state: AppliedState) {
-        let previous_state = self.lock_registry().notify_of_applied_state(&state);
-        drop(previous_state);
+    pub(super) fn hold_history(self: &Arc<Self>, next: Revision) -> HistoryHold {
+        HistoryHold { streams: self.clone(), number: self.register(next, |registry, _| registry.holds += 1) }
+    }
+
+    /// Registers a watcher and returns its number. No state older than `state` will authorize it.
+    fn register_watcher(&self, state: &AppliedState, next: Revision, notifier: Arc<WatcherNotifier>) -> u64 {
+        let entry = WatcherEntry { notifier, ..WatcherEntry::default() };
+        let number = self.register(next, |registry, number| _ = registry.watchers.insert(number, entry));
+        self.notify_of_applied_state(state);
+        number
+    }
+
+    fn unregister_watcher(&self, number: u64) {
+        self.unregister(number, |registry| {
+            registry.watchers.remove(&number);
+            registry.ungrouped.remove(&number);
+        });
+    }
+
+    /// Makes `state` the newest applied state, and notifies the watchers that it affects.
+    pub(super) fn notify_of_applied_state(&self, state: &AppliedState) {
+        let mut registry = self.lock_registry();
+        if registry.is_unused() {
+            return;
+        }
+        let previous = registry.dispatcher.newest().cloned();
+        for number in registry.dispatcher.advance(state) {
+            if let Some(entry) = registry.watchers.get(&number) {
+                entry.notifier.notify(number);
+            }
+        }
+        let _dropped_after_unlock = (previous, registry.dispatcher.forget_unneeded_states());
+        if registry.dispatcher.last_earlier_slot().is_some() {
+            self.keeps_earlier_states.notify_one();
+        }
+        drop(registry);
+    }
+
+    pub(super) fn with_dispatcher<T>(&self, call: impl FnOnce(&mut Dispatcher) -> T) -> T {
+        call(&mut self.lock_registry().dispatcher)
     }
 
     /// Prepares the next poll of every watcher in `all`. Holds the lock throughout, so that all
@@ -297,8 +337,8 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    /// Creates a watcher and registers it in `streams`. It will never poll a state older than
-    /// `state`.
+    /// Creates a watcher and registers it in `streams`. No state older than `state` will authorize
+    /// it.
     pub(super) fn new(
         streams: Arc<RangeWatchers>,
         stop: watch::Receiver<bool>,
@@ -308,7 +348,7 @@ impl Watcher {
         notifier: Arc<WatcherNotifier>,
         connection: Option<OwnedSemaphorePermit>,
     ) -> Watcher {
-        let number = streams.register_watcher(state, notifier.clone());
+        let number = streams.register_watcher(&state, cursor.next, notifier.clone());
         if connection.is_some() {
             streams.lock_registry().ungrouped.insert(number);
         }
@@ -372,7 +412,7 @@ impl Watcher {
         let batch = poll.run_with_index(EVENT_BATCH_TARGET_BYTES, || self.streams.index.lock())?;
         self.advance_cursor_past_batch(poll, &batch);
         Ok(PolledEvents {
-            state: batch.rest.map(|_| poll.state.clone()),
+            state: batch.rest.map(|_| poll.source().clone()),
             revision: poll.state.machine.revision(),
             batch,
         })
@@ -432,14 +472,14 @@ mod tests {
         let empty = state_after(&[]);
         let [(a, notifier_a), (b, notifier_b)] = ["a", "b"].map(|key| {
             let notifier = Arc::<WatcherNotifier>::default();
-            let number = streams.register_watcher(empty.clone(), notifier.clone());
+            let number = streams.register_watcher(&empty, 2, notifier.clone());
             let mut cursor = empty.machine.watch(KeyRange::one(key.into()), 0);
             let poll =
                 streams.lock_registry().prepare_poll(number, paxos_store::Caller::Anonymous, &mut cursor).unwrap();
             assert!(streams.try_register_wakeup(number, &poll, &cursor));
             (number, notifier)
         });
-        streams.notify_of_applied_state(state_after(&["a", "c"]));
+        streams.notify_of_applied_state(&state_after(&["a", "c"]));
         assert_eq!(
             [&notifier_a, &notifier_b].map(|notifier| notifier.next_notified_watcher_after(0).now_or_never().is_some()),
             [true, false]

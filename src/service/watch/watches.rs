@@ -1,7 +1,7 @@
 //! Starts watches on key ranges and long polls on single keys, and limits the number of connections
 //! that they hold open.
 
-use super::dispatcher::dispatch_states_to_watchers;
+use super::dispatcher::{advance, dispatch_states_to_watchers};
 use super::expiry;
 use super::keys::KeyWatches;
 use super::streams::{RangeWatchers, Watcher, WatcherNotifier};
@@ -13,7 +13,7 @@ use paxos_runtime::host;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::node::shared_limits::LimitUse;
-use paxos_store::{KeyRange, Range, Read, Required, Revision};
+use paxos_store::{Cursor, KeyRange, Range, Read, Required, Revision};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -131,8 +131,11 @@ impl Watches {
             })
             .await?;
         self.validate_key_range(&keys)?;
+        let _arrival = self.note_request();
         let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
-        self.begin_watch(context, state, keys, start, None)
+        let revision = state.machine.revision();
+        let cursor = state.machine.watch(keys, start);
+        Ok(WithRevision { revision, repeated: false, value: self.begin_watch(context, state, cursor, None).await? })
     }
 
     /// Rejects a range that is empty or exceeds the request limits.
@@ -148,16 +151,13 @@ impl Watches {
     /// Starts a watch in `state`, which must have been read after a linearizable read barrier. Pass
     /// `group_notifier` if the watch belongs to a `WatchGroup`, whose watches share one connection.
     /// Such a watch does not count towards the connection limit by itself.
-    pub(super) fn begin_watch(
+    pub(super) async fn begin_watch(
         &self,
         context: &Context<'_>,
         state: AppliedState,
-        keys: KeyRange,
-        start: Revision,
+        cursor: Cursor,
         group_notifier: Option<Arc<WatcherNotifier>>,
-    ) -> Result<WithRevision<Watcher>, Error> {
-        let revision = state.machine.revision();
-        let cursor = state.machine.watch(keys, start);
+    ) -> Result<Watcher, Error> {
         // Poll once without fetching events, to refuse a watch that would fail at once. For a watch
         // in a group, a compacted start revision is not an error here: the watch's first real poll
         // reports it.
@@ -166,12 +166,12 @@ impl Watches {
             polled => drop(polled?),
         }
         let connection = group_notifier.is_none().then(|| self.acquire_connection_permit()).transpose()?;
+        advance(&self.node, &self.streams, &state).await;
         let streams = self.streams.clone();
         let stop = self.node.stop.clone();
         let caller = context.caller.clone();
         let notifier = group_notifier.unwrap_or_default();
-        let watcher = Watcher::new(streams, stop, state, cursor, caller, notifier, connection);
-        Ok(WithRevision { revision, repeated: false, value: watcher })
+        Ok(Watcher::new(streams, stop, state, cursor, caller, notifier, connection))
     }
 
     fn long_lived_requests_max(&self) -> usize {

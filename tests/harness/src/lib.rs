@@ -24,7 +24,6 @@ pub mod namespace;
 pub mod outbox;
 pub mod peer;
 pub mod programs;
-pub mod random;
 pub mod replay;
 #[cfg(target_os = "linux")]
 pub mod simulator;
@@ -34,6 +33,7 @@ pub mod workload;
 
 pub use client::{Answer, answer, raw, request};
 pub use cluster::Cluster;
+pub use paxos_simulation::random;
 pub use programs::{first_line, kv, program, send_signal, text, wait};
 
 use std::time::{Duration, Instant};

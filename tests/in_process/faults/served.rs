@@ -31,7 +31,7 @@ impl Served {
             let sockets = Sockets::bind("127.0.0.1:0", "127.0.0.1:0").await.unwrap();
             let metrics = crate::metrics().clone();
             Server::start(
-                &config,
+                &paxos::server::Config { node: config.clone(), ..Default::default() },
                 0,
                 node_identity_from_config(&config.nodes, 0),
                 NodeStorage {

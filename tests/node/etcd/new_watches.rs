@@ -4,6 +4,7 @@
 use super::grpc::{Client, Message, RANGE, Stream, WATCH, message};
 use super::swap::Members;
 use h2::client::Builder;
+use std::time::Duration;
 
 /// Returns a member, a client of it, and a stream on the same connection that is blocked by an
 /// event which the client has not read.
@@ -23,7 +24,11 @@ fn blocked_stream() -> (Members, Client, Stream) {
 
 /// Requests watch `id` of the key `k`, and returns the current revision.
 fn request_watch(client: &Client, stream: &mut Stream, id: i64) -> i64 {
-    stream.send(message().with(1, message().with(1, "k").with_number(7, id)));
+    request_watch_from(client, stream, id, 0)
+}
+
+fn request_watch_from(client: &Client, stream: &mut Stream, id: i64, start: i64) -> i64 {
+    stream.send(message().with(1, message().with(1, "k").with_number(3, start).with_number(7, id)));
     // The member reads the frames of a connection in order, so it has the request after this call.
     client.call(RANGE, message().with(1, "k")).unwrap().revision()
 }
@@ -52,15 +57,47 @@ fn watches_that_wait_behind_unread_events_show_the_writes_since_their_requests()
     assert_eq!(shown, [&["1", "2"][..], &["2"]]);
 }
 
+fn compact(client: &Client, revision: i64) {
+    client.call("/etcdserverpb.KV/Compact", message().with_number(1, revision)).unwrap();
+}
+
 #[test]
-fn a_watch_is_canceled_if_a_write_since_its_request_is_compacted_before_its_creation() {
-    let (_members, client, mut stream) = blocked_stream();
-    let requested_at = request_watch(&client, &mut stream, 1);
-    client.put("k", "1");
-    let compacted = client.put("k", "2");
-    client.call("/etcdserverpb.KV/Compact", message().with_number(1, compacted)).unwrap();
-    let created = next_response_to_new_watch(&mut stream);
-    assert_eq!((created.number(3), created.number(4), created.revision()), (1, 0, requested_at));
-    let canceled = next_response_to_new_watch(&mut stream);
-    assert_eq!((canceled.number(4), canceled.number(5)), (1, compacted));
+fn a_compaction_cancels_no_watch_that_keeps_up() {
+    let mut members = Members::new(1);
+    members.start(0, &members.list([0]), &[]);
+    members.until_ready(0);
+    let client = Client::connect_with(&members.cluster.http_addresses[0], &Builder::new());
+    let mut stream = client.open(WATCH);
+    for id in 1..=20 {
+        // Every other watch names the next revision, as a client does after a list.
+        let next = client.call(RANGE, message().with(1, "k")).unwrap().revision() + 1;
+        request_watch_from(&client, &mut stream, id, next * (id % 2));
+        client.put("k", "1");
+        compact(&client, client.put("k", "2"));
+        // Each watch so far shows both writes.
+        let mut events = 0;
+        while events < 2 * id {
+            let response = stream.next().unwrap();
+            assert_eq!(response.number(4), 0, "watch {} is canceled", response.number(2));
+            events += response.all(11).len() as i64;
+        }
+    }
+}
+
+#[test]
+fn a_watch_is_canceled_if_its_client_leaves_compacted_writes_unread_for_long() {
+    let is_canceled_after = |seconds| {
+        let (_members, client, mut stream) = blocked_stream();
+        let requested_at = request_watch(&client, &mut stream, 1);
+        client.put("k", "1");
+        let compacted = client.put("k", "2");
+        compact(&client, compacted);
+        std::thread::park_timeout(Duration::from_secs(seconds));
+        let created = next_response_to_new_watch(&mut stream);
+        assert_eq!((created.number(3), created.number(4), created.revision()), (1, 0, requested_at));
+        let next = next_response_to_new_watch(&mut stream);
+        (next.number(4), next.number(5)) == (1, compacted)
+    };
+    // A node on a busy machine keeps the events for longer.
+    assert!([2, 15].into_iter().any(is_canceled_after));
 }

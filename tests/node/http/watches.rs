@@ -6,7 +6,7 @@ use paxos_harness::{Cluster, WAIT_TIMEOUT, until};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The client of a watch.
 pub(super) struct Watch {
@@ -218,6 +218,8 @@ fn watchers_that_do_not_read_delay_nobody_and_end_with_a_compaction_error() {
         put_all(&cluster, &[("large", &large), ("small", "v")]);
         quick.events(1);
     }
+    // A node keeps compacted events for a second, and for longer on a busy machine.
+    std::thread::park_timeout(Duration::from_secs(10));
     let WatchEnd { error, events } = slow.end();
     assert_eq!(error["code"], "compacted", "{error}");
     assert!(error["oldest"].as_i64() > Some(slow.next), "{error}");

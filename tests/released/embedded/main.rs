@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 /// Lets `inspect` read a data directory without a node.
 impl RuntimeMachine for Readings<2> {
+    type Gauges = ();
     const NAME: &'static str = <Self as Hosted>::NAME;
 }
 

@@ -7,6 +7,7 @@
 
 use crate::{CLUSTER_MEMBERS_MAX, Command};
 use paxos_consensus::machine::Value;
+use paxos_consensus::node::limits::allows_member_count;
 use paxos_consensus::replica::configuration::Role;
 use paxos_consensus::replica::message::Act;
 use paxos_consensus::replica::registration::{Promotion, Registration};
@@ -293,7 +294,7 @@ impl Desired {
     fn plan_member_change(&self, settings: &Settings, is_complete: bool) -> Step {
         let mut members = member_roles(settings);
         match self {
-            Desired::Add { .. } if members.len() >= CLUSTER_MEMBERS_MAX => {
+            Desired::Add { .. } if !allows_member_count(members.len(), members.len() + 1) => {
                 return Step::Refused(format!(
                     "a cluster has at most {CLUSTER_MEMBERS_MAX} members, including learners: remove one first"
                 ));

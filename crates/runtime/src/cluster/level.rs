@@ -14,6 +14,7 @@
 
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::errors::Failure;
+use crate::host;
 use crate::identity::peer_disk_ids;
 use crate::machine::RuntimeMachine;
 use crate::node::{Common, Consistency, NodeHandle};
@@ -78,7 +79,7 @@ fn peers_not_ready_for_level(
 fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Settings> {
     let members = file.latest().members.keys().map(|node| usize::from(*node) as u64);
     let snapshot_every = file.snapshot_every.min(versions.snapshot_interval_slots_max(members));
-    let cluster_id = rand::random::<u64>().max(1);
+    let cluster_id = host::random::<u64>().max(1);
     Arc::new(Settings { snapshot_every, cluster_id, ..file.clone() })
 }
 

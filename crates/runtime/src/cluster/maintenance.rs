@@ -1,7 +1,6 @@
-//! Maintenance that no client asks for. The leader does three jobs:
+//! Maintenance that no client asks for. The leader does two jobs:
 //!
 //! - It ends client sessions that have been unused for longer than the session timeout.
-//! - It makes the cluster forget deleted keys, the lowest versions first, when there are too many.
 //! - If its store is nearly full and cannot compact its log, it proposes empty operations until the
 //!   next snapshot is due, since the snapshot replaces the log.
 //!
@@ -37,9 +36,6 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLES_PER_SESSION_TIMEOUT: u32 = 16;
 /// The lower bound on the time between two samples of the applied slot.
 const COUNTER_SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// The maximum number of tombstones (deleted keys) that one command removes. A larger command would
-/// delay the heartbeats of the node that applies it.
-const TOMBSTONES_PER_COMMAND_MAX: usize = 4096;
 /// How many slots must be decided after a snapshot's slot before every node has saved that
 /// snapshot. A node does not save a new snapshot at once, but together with its next votes.
 const SLOTS_UNTIL_SNAPSHOT_SAVED: Slot = 2;
@@ -95,17 +91,17 @@ impl CounterSamples {
     }
 }
 
-/// Periodically expires unused sessions, removes excess tombstones and frees log space, whenever
-/// this node is the leader. Runs until the task is aborted.
+/// Periodically expires unused sessions and frees log space, whenever this node is the leader.
+/// Runs until the task is aborted.
 pub async fn run<M: RuntimeMachine>(node: NodeHandle<M>, limits: Limits) {
     let mut samples = CounterSamples::default();
     let mut last_fill = None;
     loop {
         sleep(CounterSamples::check_interval(&limits)).await;
-        let (applied, is_leader, tombstones, full) = {
+        let (applied, is_leader, full) = {
             let status = node.status();
             let status = status.borrow();
-            (status.applied, status.role == "leader", status.tombstones, status.full)
+            (status.applied, status.role == "leader", status.full)
         };
         let now = Instant::now();
         // Followers sample their applied slot too, since any of them may become the next leader.
@@ -115,9 +111,6 @@ pub async fn run<M: RuntimeMachine>(node: NodeHandle<M>, limits: Limits) {
         }
         if let Some(since) = unused {
             expire_idle_client_sessions(&node, since).await;
-        }
-        if tombstones > limits.tombstones_max {
-            collect_tombstones(&node, limits.tombstones_max).await;
         }
         // If the store is nearly full, force a snapshot to free log space. If nothing was applied
         // since the last forced snapshot, wait `FORCED_SNAPSHOT_INTERVAL` before repeating it.
@@ -148,28 +141,6 @@ async fn expire_idle_client_sessions<M: RuntimeMachine>(node: &NodeHandle<M>, si
         if submit_in_shared_session(node, Act::ExpireUnused(since)).await.is_some() {
             tracing::info!(since, before, "ended sessions that were idle for longer than the session timeout");
         }
-    }
-}
-
-/// Submits commands that forget deleted keys until only `tombstones_max` are left. Stops earlier if
-/// the rest cannot be forgotten.
-async fn collect_tombstones<M: RuntimeMachine>(node: &NodeHandle<M>, tombstones_max: usize) {
-    while let Ok(executor) = node.applied().await {
-        let mut machine = executor.machine;
-        let there = machine.tombstones();
-        let Some(command) = M::collect(there.saturating_sub(TOMBSTONES_PER_COMMAND_MAX).max(tombstones_max) as u64)
-        else {
-            return;
-        };
-        // Try the command on a copy of the state machine first, and do not propose it if it changes
-        // nothing. That can happen because deleted keys with very high versions cannot be
-        // forgotten.
-        machine.apply(&command);
-        let left = machine.tombstones();
-        if left >= there || submit_in_shared_session(node, Act::Apply(command)).await.is_none() {
-            return;
-        }
-        tracing::debug!(there, left, "forgot deleted keys");
     }
 }
 

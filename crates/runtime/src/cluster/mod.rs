@@ -21,7 +21,5 @@ pub mod retirement;
 pub mod reverted_disk;
 pub(crate) mod scrubbing;
 pub(crate) mod slow_disk;
-#[cfg(feature = "server")]
-mod stopped_node;
 
 pub use members::{Member, Members};

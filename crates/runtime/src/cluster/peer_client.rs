@@ -48,18 +48,20 @@ pub fn ask(address: &str, path: &str, client: &PeerClient) -> Result<Value, Stri
 }
 
 /// Returns the error message of a response whose status is not 200.
-pub(super) fn error_message(status: u16, body: &Value) -> String {
+pub fn error_message(status: u16, body: &Value) -> String {
     body["error"].as_str().map_or_else(|| format!("the node answers with HTTP status {status}"), str::to_owned)
 }
 
 /// A node's answer to an HTTP request.
-pub(super) struct PeerResponse {
-    pub(super) status: u16,
-    pub(super) body: Value,
+pub struct PeerResponse {
+    /// The HTTP status.
+    pub status: u16,
+    /// The body, as JSON.
+    pub body: Value,
 }
 
 /// Sends a GET request to the node at `address`. Returns the status and the body of the answer.
-pub(super) fn get(address: &str, path: &str, client: &PeerClient) -> Result<PeerResponse, String> {
+pub fn get(address: &str, path: &str, client: &PeerClient) -> Result<PeerResponse, String> {
     if host::is_simulated() {
         return Err("HTTP requests between nodes are not simulated".into());
     }

@@ -4,6 +4,7 @@
 
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::errors::Failure;
+use crate::host;
 use crate::identity::advice::Advice;
 use crate::identity::identity_files::{self, IdentityContent, IdentityFiles, binary_version};
 use crate::identity::peer_disk_ids::{self, PeerDiskIds};
@@ -81,7 +82,7 @@ impl Repair {
             second_store_fits: set_aside::has_space_for_second_store(data),
         };
         let identity =
-            Identity::start_damaged(Id::from(number as usize), content.record.clone(), damage, rand::random());
+            Identity::start_damaged(Id::from(number as usize), content.record.clone(), damage, host::random());
         // Open the store again. It counts as damaged only if this second read fails too.
         let cluster = config.cluster_of::<M>();
         let opened = DiskStore::<M>::open_with_options(

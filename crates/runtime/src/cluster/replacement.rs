@@ -4,8 +4,6 @@
 //! the *newcomer*, dials that peer, this module takes the steps that [`paxos_consensus::identity`]
 //! requires before the newcomer may vote.
 
-#[cfg(feature = "server")]
-pub use super::stopped_node::StoppedNode;
 use crate::cluster::maintenance::{submit_in_own_session, submit_in_shared_session};
 use crate::identity::peer_disk_ids::PeerDiskIds;
 use crate::machine::RuntimeMachine;

@@ -48,7 +48,7 @@ pub fn ask_for_repair(peer_disk_ids: &PeerDiskIds, data: &Path, is_enabled: bool
         second_store_fits: set_aside::has_space_for_second_store(data),
     };
     peer_disk_ids
-        .apply_identity_rule(|identity, _| identity.ask_for_repair_of_copy(damage, rand::random()))
+        .apply_identity_rule(|identity, _| identity.ask_for_repair_of_copy(damage, host::random()))
         .map_err(explain_repair_obstacle)?;
     tracing::warn!("the data directory has gone back, so this node asks its peers for a repair");
     Ok(())

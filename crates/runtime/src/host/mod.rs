@@ -1,5 +1,5 @@
-//! The one way in which a node uses its machine: tasks, threads, connections, the clock and free
-//! disk space.
+//! The one way in which a node uses its machine: tasks, threads, connections, clocks, random
+//! numbers and free disk space.
 //!
 //! Normally each function here calls tokio or the operating system. Inside a simulated [`Process`]
 //! it calls that process's [`Host`] instead, so that whole clusters can run on one thread with
@@ -13,6 +13,7 @@ mod home;
 mod per_process;
 mod process;
 mod stream;
+mod wake_order;
 
 pub(crate) use datagram::DatagramSocket;
 pub use datagram::SimulatedUdpSocket;
@@ -21,6 +22,9 @@ pub use per_process::PerProcess;
 pub use process::Process;
 pub use stream::{SimulatedListener, SimulatedStream, Stream};
 
+use rand::distr::{Distribution, StandardUniform};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use std::any::Any;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -28,7 +32,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -61,6 +65,12 @@ pub trait Host: Send + Sync {
     /// Returns how long `work` takes if it begins now.
     fn duration_of(&self, work: Work) -> Duration;
 
+    /// Returns a number that the simulation's seed determines.
+    fn random(&self) -> u64;
+
+    /// Returns the wall clock's time since 1970.
+    fn unix_time(&self) -> Duration;
+
     /// Returns the free space of the disk that holds `path`, in bytes.
     fn free_disk_bytes(&self, path: &Path) -> u64;
 }
@@ -90,6 +100,19 @@ pub fn is_simulated() -> bool {
 /// paused it.
 pub fn now() -> Instant {
     tokio::time::Instant::now().into_std()
+}
+
+/// Returns the wall clock's time since 1970, or zero if the clock is before that.
+pub fn unix_time() -> Duration {
+    simulated().map_or_else(|| UNIX_EPOCH.elapsed().unwrap_or_default(), |host| host.unix_time())
+}
+
+/// Returns a random value. In a simulation it follows from the seed, so it must be no secret.
+pub fn random<T>() -> T
+where
+    StandardUniform: Distribution<T>,
+{
+    simulated().map_or_else(rand::random, |host| StdRng::seed_from_u64(host.random()).random())
 }
 
 /// Returns the number of CPUs that this process may use.

@@ -4,6 +4,7 @@
 //! it starts belongs to the same process, even one that a destructor starts.
 
 use super::Host;
+use super::wake_order::{ordered, waking_in_order};
 use futures_util::future::{BoxFuture, Either};
 use parking_lot::Mutex;
 use std::any::Any;
@@ -11,7 +12,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
@@ -103,7 +104,7 @@ impl Process {
             }
         }
         let _restore = Restore(CURRENT.replace(Some(self.clone())));
-        work()
+        waking_in_order(work)
     }
 
     /// Stops all tasks: none is polled again. Tokio drops them later, see [`Process::ended`].
@@ -139,7 +140,7 @@ impl Process {
         let Some(process) = process else { return (Either::Left(future), Registration(None)) };
         let number = process.register_task();
         let registration = Registration(Some((process.clone(), number)));
-        (Either::Right(ProcessTask { process, number, future: Some(Box::pin(future)) }), registration)
+        (Either::Right(ProcessTask { process, number, waker: None, future: Some(Box::pin(future)) }), registration)
     }
 
     fn register_task(&self) -> u64 {
@@ -170,6 +171,8 @@ impl Registration {
 pub(super) struct ProcessTask<T> {
     process: Process,
     number: u64,
+    /// `None` until the first poll.
+    waker: Option<Waker>,
     /// `None` only while the task is dropped.
     future: Option<BoxFuture<'static, T>>,
 }
@@ -178,7 +181,9 @@ impl<T> Future for ProcessTask<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        let ProcessTask { process, future, .. } = &mut *self;
+        let ProcessTask { process, number, waker, future } = &mut *self;
+        let waker = waker.get_or_insert_with(|| ordered((process.shared.host.address(), *number), cx.waker()));
+        let cx = &mut Context::from_waker(waker);
         ready!(process.shared.host.poll_running(cx));
         process.enter(|| future.as_mut().map_or(Poll::Pending, |future| future.as_mut().poll(cx)))
     }

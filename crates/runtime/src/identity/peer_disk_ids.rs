@@ -10,6 +10,7 @@ use super::positions_file::{POSITIONS_FILE, Positions, PositionsFile};
 use super::predecessors::PredecessorFile;
 use super::refused_stores::DiskRefusals;
 use crate::errors::Failure;
+use crate::host;
 use crate::identity::arrivals::PeerConnectionSignals;
 use crate::identity::roster::PeerRoster;
 use crate::node::ParticipationStatus;
@@ -32,7 +33,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -50,12 +51,8 @@ pub(crate) fn node_id_from_number(node: u64) -> Id {
 }
 
 /// Returns the current Unix time in milliseconds, as the creation time of a new store.
-#[allow(
-    clippy::disallowed_methods,
-    reason = "the time only decides which of two clusters at feature level 0 is fenced"
-)]
 pub(crate) fn now_ms() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(1, |time| time.as_millis() as u64)
+    (host::unix_time().as_millis() as u64).max(1)
 }
 
 #[derive(Debug)]
@@ -339,7 +336,7 @@ impl PeerDiskIds {
                 state.edit_record(|record| record.cluster = Some(cluster));
             }
             let before = state.identity.clone();
-            let run = self.files.as_ref().map(|_| rand::random());
+            let run = self.files.as_ref().map(|_| host::random());
             state.start_identity(before.record().clone(), run);
             before
         };

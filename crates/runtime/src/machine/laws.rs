@@ -180,6 +180,7 @@ mod tests {
     }
 
     impl<const FAULT: u8> RuntimeMachine for FaultyMachine<FAULT> {
+        type Gauges = ();
         const NAME: &'static str = "pair";
 
         fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (bool, Option<u64>)> + 'a {

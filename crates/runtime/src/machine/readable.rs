@@ -2,9 +2,8 @@
 //! are sent or stored. The checks call [`check_round_trip`] with the machine's limits and disk
 //! format.
 
-use super::{COMMAND_MAX, ITEM_MAX, RuntimeMachine};
+use super::{COMMAND_BYTES_MAX, COMMAND_MAX, ITEM_MAX, RuntimeMachine};
 use paxos_consensus::encoding::{check_round_trip, encoded_bytes};
-use paxos_store::limits::COMMAND_BYTES_MAX;
 use std::fmt::Debug;
 
 /// The maximum key length in LMDB, in bytes.

@@ -18,7 +18,9 @@ pub(crate) const MEMORY_OVERHEAD_BYTES: usize = 128;
 /// The unit, in bytes, in which the message decoder counts the elements of sequences. The decoder
 /// limits their number in one message, and counts a large element once for each such unit of memory
 /// that it takes.
-pub(crate) const BYTES_PER_DECODED_ELEMENT: usize = 80;
+pub const BYTES_PER_DECODED_ELEMENT: usize = 80;
+/// The size of the largest command that fits into a message, beside the other votes of a promise.
+pub const COMMAND_BYTES_MAX: usize = (10 << 20) + (272 << 10);
 
 /// What a request costs while it is unanswered, and what it may cost once it is applied.
 #[derive(Clone, Copy, Debug)]

@@ -40,15 +40,6 @@ const LOAD_CHECK_INTERVAL_BYTES: usize = 256 << 10;
 /// Each request is copied several times (as a request body, a peer message, a stored record and a
 /// database page), and several requests may be in flight.
 pub(crate) const REQUEST_COPIES_IN_MEMORY: u64 = 12;
-/// The bytes of memory that the record of a deleted key occupies until old revisions are compacted.
-/// A long key needs more: see [`deletion_record_memory_bytes`].
-pub const MEMORY_BYTES_PER_DELETED_KEY: u64 = 512;
-
-/// Returns the bytes of memory that the record of deleting `key` occupies until old revisions are
-/// compacted.
-pub fn deletion_record_memory_bytes(key: &[u8]) -> u64 {
-    MEMORY_BYTES_PER_DELETED_KEY + paxos_store::extra_memory_to_delete_key(key)
-}
 
 /// How close memory use is to the quota. Each variant describes what a node does to save memory at
 /// that pressure, in addition to what it does at the lower pressures.

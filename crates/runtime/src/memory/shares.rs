@@ -4,8 +4,7 @@
 //! The shares are upper limits, and add up to more than the quota. The test below shows which
 //! shares can be fully used at the same time. If more are in use, the node relies on the measured
 //! [`MemoryPressure`](super::MemoryPressure) to save memory. The shares of the current data and of
-//! old revisions depend on the keys, so the model computes them: see
-//! [`MemoryFootprint`](paxos_store::MemoryFootprint).
+//! old revisions depend on the keys, so the state machine computes them.
 
 use paxos_consensus::replica::Options;
 

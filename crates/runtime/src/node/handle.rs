@@ -12,7 +12,6 @@ use super::driver::output_router::OutputRouter;
 use super::driver::quick::{is_quick_message, is_quick_request};
 use super::health::health_samples::HealthSamples;
 use super::requests::applied_state::{AppliedStates, StateChannel, StatePublisher};
-use super::requests::delegation::LeaseRenewalForwarder;
 use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, is_priority_request};
 use super::requests::waiter::WaitMode;
 use super::shared_loop::SharedLoop;
@@ -22,7 +21,7 @@ use crate::machine::{PermissionsRecord, RuntimeMachine};
 use crate::memory::Gauge;
 use crate::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use crate::memory::shares;
-use crate::node::LeaseChannels;
+use crate::node::{Lane, Peers, SideChannels};
 use crate::{MessageOf, RequestOf};
 use crossbeam_channel::{Sender, TrySendError, bounded};
 use paxos_consensus::identity::{Participation, View};
@@ -30,8 +29,8 @@ use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::State;
 use paxos_consensus::replica::executor::Executor;
 use stateright::actor::Id;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
@@ -67,9 +66,13 @@ pub struct NodeHandle<M: RuntimeMachine = Kv> {
     pub(super) admission: watch::Receiver<ParticipationStatus>,
     pub(super) health_samples: Arc<HealthSamples>,
     pub(crate) links: Arc<super::Links>,
-    pub(super) delegator: Arc<LeaseRenewalForwarder<M>>,
-    /// Carries the messages between the voters for leases.
-    pub lease_channels: Arc<LeaseChannels>,
+    /// The connections to the peers. The reference is weak, because a handle may outlive its node,
+    /// and must not keep the connections open.
+    transport: Weak<dyn Peers<M>>,
+    /// Carries the program's own messages to and from its peers.
+    pub side_channels: Arc<SideChannels>,
+    /// See [`RuntimeMachine::Gauges`].
+    pub gauges: Arc<<M as RuntimeMachine>::Gauges>,
 }
 
 /// What has become of a peer's message that was passed to the node loop.
@@ -130,8 +133,9 @@ impl<M: RuntimeMachine> NodeHandle<M> {
             admission: admission.clone(),
             health_samples: router.health_samples.clone(),
             links: router.peers.links().unwrap_or_default(),
-            delegator: Arc::new(LeaseRenewalForwarder::new(Arc::downgrade(&router.peers))),
-            lease_channels: router.peers.lease_channels(),
+            transport: Arc::downgrade(&router.peers),
+            side_channels: router.peers.side_channels(),
+            gauges: router.gauges.clone(),
         };
         let inbox = NodeLoopInbox { peers, requests, urgent, inspections, handover_requests, stop, admission };
         NodeChannels { handle, inbox, publish }
@@ -329,6 +333,16 @@ impl<M: RuntimeMachine> NodeHandle<M> {
     /// nodes, and so must whatever answers a peer without it.
     pub fn is_listed(&self, peer: Id) -> bool {
         self.common.borrow().settings.as_ref().is_some_and(|settings| settings.configurations.lists(peer))
+    }
+
+    /// Sends one of the program's own messages to `peer`, ahead of the replica's. Returns false if
+    /// it is dropped, because it is too large, or `peer` is not connected or does not read.
+    pub fn send_side_message(&self, peer: Id, lane: Lane, payload: &[u8]) -> bool {
+        let Some(frame) = lane.frame(payload) else { return false };
+        match lane {
+            Lane::Forward => self.transport.upgrade().is_some_and(|peers| peers.send_ahead(peer, frame)),
+            Lane::Reverse => self.side_channels.send_in_reverse(peer, frame.into()),
+        }
     }
 
     /// Returns the measured round-trip time to `peer`.

@@ -86,7 +86,7 @@ pub(crate) fn spawn_node_threads<M: RuntimeMachine, E: From<Failure> + Send + 's
     })?;
     let closing = NodeShutdownGuard { shared: shared.clone(), router: router.clone() };
     let actor = spawn_thread("actor", async move {
-        let mut driver = ReplicaDriver::new(&settings, Some(stored), usage, router.clone(), rand::random(), now());
+        let mut driver = ReplicaDriver::new(&settings, Some(stored), usage, router.clone(), host::random(), now());
         if pipeline > 0 {
             driver.use_fixed_pipeline();
         }

@@ -22,8 +22,7 @@ pub use address::{check as check_address, check_advertised_address, split_host_p
 pub use node::{Listen, NodeConfig, NodeOptions};
 pub use serving::NamedPeer;
 pub use serving::{
-    BootstrapSnapshot, CertificateFiles, CertificateLogin, EndpointTraffic, ListenEndpoint, PasswordLogin,
-    RequestLimitOverrides, ServingOptions, TlsRules,
+    BootstrapSnapshot, CertificateFiles, CertificateLogin, EndpointTraffic, ListenEndpoint, ServingOptions, TlsRules,
 };
 pub use tls::{TlsMode, TlsOptions};
 pub use transport::Kind;
@@ -55,9 +54,6 @@ pub const WINDOW_MAX: u64 = settings::WINDOW_MAX;
 /// Limits `snapshot_every` to this many slots per MiB of store size. The log between two snapshots
 /// must not fill the store, and even a slot without a value takes space.
 const SNAPSHOT_SLOTS_PER_STORE_MIB: u64 = 1024;
-/// The default interval between the progress notifications of an idle watch, as in etcd. A shorter
-/// one would disturb the many clients that treat every watch response as a change.
-pub const WATCH_PROGRESS: Duration = Duration::from_mins(10);
 /// The timeout, in milliseconds, of a client's request, unless the configuration or the request
 /// sets another.
 pub(crate) const DEFAULT_REQUEST_TIMEOUT_MS: u32 = 5000;
@@ -220,12 +216,6 @@ options! {
     /// For each peer, the host that its certificate may name. A joining node uses these hosts until
     /// it has received the peers' addresses through the log.
     #[serde(skip)] peer_hosts: BTreeMap<u64, String> = BTreeMap::new();
-
-    /// The interval of progress notifications for idle etcd watches that ask for them.
-    #[serde(skip)] watch_progress: Duration = WATCH_PROGRESS;
-
-    /// This node's request limits, which override the cluster's settings.
-    #[serde(skip)] own_limits: RequestLimitOverrides = RequestLimitOverrides::default();
 
     /// The options that only command-line flags, such as etcd's, can set.
     #[serde(skip)] serving: ServingOptions = ServingOptions::default();

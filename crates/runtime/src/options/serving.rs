@@ -2,7 +2,6 @@
 
 use super::{Options, TlsMode, TlsOptions};
 use crate::memory::connections::ConnectionLimit;
-use paxos_store::{HistoryRetention, LoginLifetime, MemberLabel, PasswordHash, RequestLimits, RevisionBumpOptions};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -27,20 +26,6 @@ pub struct ServingOptions {
     /// Whether the node serves callers without credentials while permissions are not enforced, even
     /// if other hosts can reach it. `--insecure` sets this, and etcd's flags always do.
     pub is_insecure: bool,
-    /// Whether anybody may create etcd's users and roles while permissions are not enforced.
-    pub is_auth_open: bool,
-    /// How long the token that a user gets by logging in stays valid.
-    pub login_lifetime: LoginLifetime,
-    /// Whether users log in with passwords at this node.
-    pub password_login: PasswordLogin,
-    /// The password to give the user `root` if authentication is disabled when the node starts.
-    pub root_password: Option<PasswordHash>,
-    /// bcrypt's cost for new passwords, if not the default.
-    pub bcrypt_cost: Option<u32>,
-    /// Whether etcd's `Snapshot` RPC returns this node's own state if no quorum answers.
-    pub snapshots_without_quorum: bool,
-    /// By how much the revision is raised when a backup is restored through this node.
-    pub revision_jump: RevisionBumpOptions,
     /// The snapshot from which the cluster was bootstrapped.
     pub seed: Option<BootstrapSnapshot>,
     /// The ports on which the node listens. If empty, the addresses in its [`Options`] are used.
@@ -48,16 +33,10 @@ pub struct ServingOptions {
     /// The local IP address from which the node connects to peers. `None` lets the operating system
     /// choose.
     pub peer_source: Option<IpAddr>,
-    /// The hosts that an HTTP request without TLS may name in its `Host` header. Empty allows all.
-    pub allowed_http_hosts: Vec<String>,
-    /// Further names of this node, under which a web page is trusted.
-    pub host_aliases: Vec<String>,
     /// Additional requirements for the connections that use the certificates of [`Options::tls`].
     pub tls: TlsRules,
     /// The certificates for peers, if they are not those of [`Options::tls`].
     pub peer_tls: Option<(TlsOptions, TlsRules)>,
-    /// The names and URLs of this node and of the other initial members.
-    pub labels: Vec<MemberLabel>,
     /// A digest of the list of initial members. All initial members must have the same digest. The
     /// value 0 matches any digest.
     pub initial_members_digest: u64,
@@ -71,9 +50,6 @@ pub struct ServingOptions {
     /// addresses. This applies when the node has moved to a new address and its flags no longer
     /// list them: they may belong to the cluster from which its data was copied.
     pub outdated_peers: Vec<u64>,
-    /// How many old revisions are kept before they are compacted. `None` uses the store's default
-    /// policy.
-    pub history_retention: Option<HistoryRetention>,
     /// The database size, in bytes, at which the node begins to refuse new values, if the operator
     /// has set one.
     pub quota_bytes: Option<u64>,
@@ -96,19 +72,6 @@ impl ServingOptions {
             && self.tls.login == CertificateLogin::On
             && self.ports.iter().any(|port| !port.is_plain && port.audience.serves_keys_over_http())
     }
-}
-
-/// Whether a node lets users log in with a password, and whether it accepts the tokens that such
-/// logins return.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum PasswordLogin {
-    /// The node checks passwords and issues tokens. It also accepts tokens.
-    #[default]
-    On,
-    /// The node checks no passwords, but accepts the tokens that other nodes have issued.
-    TokensOnly,
-    /// The node accepts neither passwords nor the tokens of password logins.
-    Off,
 }
 
 /// Whether the common name of a client's certificate logs the client in as that user.
@@ -245,28 +208,6 @@ pub struct CertificateFiles {
     pub certificate: PathBuf,
     /// The certificate's private key.
     pub key: PathBuf,
-}
-
-/// The request limits of one node, which override the cluster's settings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RequestLimitOverrides {
-    /// The maximum number of operations in a transaction. Overrides the cluster setting
-    /// `max_txn_ops`.
-    pub operations: Option<usize>,
-    /// The maximum size of a request, in bytes. Overrides the cluster setting `max_request_bytes`.
-    pub bytes: Option<usize>,
-}
-
-impl RequestLimitOverrides {
-    /// Returns the request limits that apply on this node: its overrides where they are set, and
-    /// otherwise the cluster's `settings`.
-    pub fn effective_limits(self, settings: RequestLimits) -> RequestLimits {
-        let RequestLimits { operations, bytes } = RequestLimits::HARD_LIMITS;
-        RequestLimits {
-            operations: self.operations.unwrap_or(settings.operations).min(operations),
-            bytes: self.bytes.unwrap_or(settings.bytes).min(bytes),
-        }
-    }
 }
 
 impl Options {

@@ -4,6 +4,7 @@
 //! The identity is written when a store is created, and checked whenever the store is opened.
 
 use super::migration::is_unreleased_format;
+use crate::host;
 use crate::machine::RuntimeMachine;
 use crate::{Stored, StoredOf};
 use paxos_consensus::replica::durable::Durable;
@@ -32,7 +33,7 @@ pub struct StoreId(pub u128);
 impl StoreId {
     /// Generates a new random disk ID.
     pub fn random() -> Self {
-        StoreId(rand::random())
+        StoreId(host::random())
     }
 }
 

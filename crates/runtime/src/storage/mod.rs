@@ -60,7 +60,7 @@ pub use space::{
     estimates::free_bytes_required_for_store,
     etcd_quota::EtcdQuota,
     full_disk::free_disk_bytes,
-    restore_size::{RestoreLimit, RestoreLimits, RestoreNeed, RestoreSize, RestoreSizeCounter, snapshot_page_bytes},
+    item_pages::{StoredItem, page_bytes},
 };
 use std::path::Path;
 

@@ -288,6 +288,7 @@ pub async fn find_running_member(
     let asked_once =
         async { tokio::join!(join_all(others.iter().map(ask_once)), sleep(INITIAL_MEMBER_SEARCH_TIMEOUT)).0 };
     tokio::select! {
+        biased;
         (found, ..) = select_all(others.iter().map(|other| Box::pin(until_found(other)))) => Ok(Some(found)),
         why = answer_join_requests_before_start(own, listeners, config, tls.as_ref()) => Err(why),
         found = asked_once => Ok(found.into_iter().flatten().next()),

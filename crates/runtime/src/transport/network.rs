@@ -6,7 +6,7 @@ use crate::MessageOf;
 use crate::machine::RuntimeMachine;
 use crate::machine::append_encoded;
 use crate::node::AddressedMessages;
-use crate::node::LeaseChannels;
+use crate::node::SideChannels;
 use crate::node::observer::observe;
 use crate::node::{Links, Peers};
 use crate::options::Kind;
@@ -56,15 +56,15 @@ impl<M: RuntimeMachine> Peers<M> for Network<M> {
         Some(self.tcp.links.clone())
     }
 
-    fn lease_channels(&self) -> Arc<LeaseChannels> {
-        self.tcp.lease_channels.clone()
+    fn side_channels(&self) -> Arc<SideChannels> {
+        self.tcp.side_channels.clone()
     }
 
     fn send_probe(&self, dst: Id, body: Vec<u8>) {
         self.tcp.push(dst, [&body.into()].into_iter());
     }
 
-    fn send_delegation(&self, dst: Id, body: Vec<u8>) -> bool {
+    fn send_ahead(&self, dst: Id, body: Vec<u8>) -> bool {
         self.tcp.push_urgent(dst, body.into())
     }
 }

@@ -18,7 +18,7 @@ use crate::identity::peer_disk_ids::{PeerDiskIds, node_id_from_number};
 use crate::identity::verification::HandshakeRefusal;
 use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
-use crate::node::side_frame::SideFrame;
+use crate::node::side_frame::{Lane, SideFrame};
 use crate::node::{Delivery, NodeHandle};
 use crate::options::split_host_port;
 use crate::telemetry::group;
@@ -34,7 +34,6 @@ use paxos_consensus::identity::lineage::{
     are_mismatched_restore_names, have_common_ancestor_cluster, is_derived_cluster_name,
 };
 use paxos_consensus::identity::{Contact, Refusal};
-use paxos_store::LEVEL_MIN;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -141,7 +140,7 @@ async fn run_peer_sender(
                 links.record_connection(node_id_from_number(node));
                 let stalls = adjust_stall_timeout(stream.socket(), node_id_from_number(node), links.clone());
                 let (from_peer, to_peer) = stream.into_halves();
-                let reverse = queue.lease_channels.clone();
+                let reverse = queue.side_channels.clone();
                 // Watch here for the peer's certificate or identity becoming invalid.
                 // `write_queued_messages` cannot check that for each message, because other threads
                 // write to the connection while it sleeps.
@@ -213,6 +212,7 @@ async fn write_queued_messages(stream: MaybeTlsWriteHalf, seal: Seal, queue: &mu
         queue.lend_connection(&mut writing_half, seal);
         let mut first_urgent = None;
         let received = tokio::select! {
+            biased;
             Some(frame) = urgent.recv() => {
                 first_urgent = Some(frame);
                 Ok(Some(EncodedMessage::default()))
@@ -413,18 +413,19 @@ async fn serve_incoming_connection<M: RuntimeMachine>(
     tracing::debug!(peer = peer.hello.from, %from, "a peer connected");
     let presented = PresentedChain::from_stream(peer_disk_ids.tls.as_ref(), &stream);
     let (from_peer, mut to_peer) = stream.into_halves();
-    let reverse = to.upgrade()?.node.lease_channels.clone();
-    let reads_reverse = peer.versions.level >= LEVEL_MIN;
+    let reverse = to.upgrade()?.node.side_channels.clone();
+    let reads_reverse = peer.versions.level >= M::lowest_level();
     let seal = Seal::of(&peer.hello);
     // Receive messages until the connection ends or this node stops accepting the peer. In the
     // latter case, the peer learns the reason in its next handshake.
     let refused = tokio::select! {
+        biased;
+        refused = book.wait_until_peer_refused(&peer, &peer_disk_ids) => refused,
+        _ = reverse.write_frames(node_id_from_number(peer.hello.from), &mut to_peer, seal), if reads_reverse => return None,
         ended = receive_frames(from_peer, presented, &peer, to) => match ended? {
             Err(refused) => refused,
             Ok(fault) => return Some(fault),
         },
-        _ = reverse.write_frames(node_id_from_number(peer.hello.from), &mut to_peer, seal), if reads_reverse => return None,
-        refused = book.wait_until_peer_refused(&peer, &peer_disk_ids) => refused,
     };
     if refused.is_for_earlier_run() {
         return None;
@@ -488,7 +489,7 @@ async fn receive_frames<M: RuntimeMachine>(
             continue;
         }
         received_bytes.increment(body.len() as u64);
-        if let Some(frame) = SideFrame::<M>::decode(&body) {
+        if let Some(frame) = SideFrame::decode(&body) {
             match frame {
                 SideFrame::Probe(probe) => {
                     if let Some(position) = probe.position {
@@ -496,11 +497,10 @@ async fn receive_frames<M: RuntimeMachine>(
                     }
                     links.record_probe(node_id_from_number(peer), probe, Instant::now().into_std())
                 }
-                SideFrame::Delegation(delegation) => {
-                    to.upgrade()?.node.handle_delegation_message(node_id_from_number(peer), delegation)
-                }
-                SideFrame::Lease(_) => {
-                    let why = "a message about leases was sent in the wrong direction".into();
+                SideFrame::Program(Lane::Forward, payload)
+                    if to.upgrade()?.node.side_channels.deliver(node_id_from_number(peer), Lane::Forward, payload) => {}
+                SideFrame::Program(..) => {
+                    let why = "a side message is malformed, or was sent in the wrong direction".into();
                     return Some(Ok(DropReason { label: "undecodable", why }));
                 }
             }

@@ -14,6 +14,12 @@ use crate::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, 
 /// The maximum number of members in a cluster.
 pub const CLUSTER_MEMBERS_MAX: usize = 64;
 
+/// Whether a cluster with `present` members may change to `wanted` members. One that an earlier
+/// release has let grow beyond the limit may still change roles, and shrink.
+pub fn allows_member_count(present: usize, wanted: usize) -> bool {
+    wanted <= present.max(CLUSTER_MEMBERS_MAX)
+}
+
 /// Whether `message` is acceptable from another node. It must be of a kind that nodes send to each
 /// other, and each key and value in it must be within the limits that apply to clients.
 pub fn is_allowed_from_peer<S: StateMachine>(message: &MessageOf<S>) -> bool {

@@ -25,6 +25,7 @@
 //! # Invariants
 //!
 //! - No message or answer leaves before the save of its step, and of every earlier step, is synced.
+//!   Local reads and refusals are no steps.
 //! - A request is refused only if it was not executed, and never will be.
 
 mod batch;

@@ -30,6 +30,15 @@ pub enum ClientAnswer<S: StateMachine = crate::kv::Kv> {
     Interrupted,
 }
 
+impl<S: StateMachine> ClientAnswer<S> {
+    /// The answer to a request whose time is up before the node has answered it, as behind a
+    /// hanging disk. `was_passed` says whether [`Node::on_request`] has had it. If not, the caller
+    /// must never pass it.
+    pub fn at_deadline(was_passed: bool) -> Self {
+        if was_passed { ClientAnswer::Interrupted } else { ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)) }
+    }
+}
+
 impl<S: StateMachine> Node<S> {
     /// Passes a request to the replica, or returns its answer. With `lacks_memory`, all values are
     /// refused.
@@ -41,11 +50,16 @@ impl<S: StateMachine> Node<S> {
     ) -> Option<ClientAnswer<S>> {
         // `Deadline` tells the caller that the request was not forwarded.
         let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
-        if let Some(outcome) = self.answer_from_retained_state(&request) {
+        if let Some(outcome) = self.answer_local_read(&request) {
             return Some(ClientAnswer::Outcome(outcome));
         }
         match &request {
             Request::Write { act, .. } if !limits::is_action_allowed::<S>(act) => return Some(refused),
+            Request::Write { act: Act::ChangeMembers { members, .. }, .. }
+                if !limits::allows_member_count(self.member_count(), members.len()) =>
+            {
+                return Some(refused);
+            }
             Request::Write { act: Act::Apply(command), .. }
                 if S::adds_data(command) && (lacks_memory || !self.has_space_for_value(S::size(command))) =>
             {
@@ -61,7 +75,13 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    fn answer_from_retained_state(&self, request: &Request<S::Command, S::Query>) -> Option<OutcomeOf<S>> {
+    fn member_count(&self) -> usize {
+        self.state().executor.configurations(&self.replica.configurations).latest().1.members.len()
+    }
+
+    /// An applied entry follows from the durable votes of a quorum, so a local read waits for no
+    /// commit of this node.
+    fn answer_local_read(&self, request: &Request<S::Command, S::Query>) -> Option<OutcomeOf<S>> {
         match request {
             _ if self.participation == Participation::Excluded => None,
             Request::LocalRead(query) => self.retained.answer(self.state(), Some(query)),

@@ -65,6 +65,8 @@ pub struct VoterAnswer {
     pub membership: Option<Membership>,
     /// The verdict on each lease, in the order of the question. A missing one is a refusal.
     pub verdicts: Vec<Verdict>,
+    /// The voter will never again renew this serial number in memory, nor a lower one.
+    pub floor: Option<u64>,
 }
 
 /// What a voter says about one lease.

@@ -82,6 +82,9 @@ impl Tally {
             _ if self.unanswered() == 0 => true,
             Question::Remaining { .. } => self.is_remaining_time_settled(),
             question if question.lease_count() == 0 => is_decided(self.attendance()),
+            Question::Consent { .. } => self
+                .expiries()
+                .all(|(index, expiry)| is_decided(self.agreement_on(index)) && is_decided(self.closers(index, expiry))),
             question => (0..question.lease_count()).all(|index| is_decided(self.agreement_on(index))),
         }
     }
@@ -112,6 +115,23 @@ impl Tally {
     pub(super) fn postponed_expiries(&self) -> impl Iterator<Item = (Expiry, u64)> {
         let refused = self.expiries().filter(|(index, _)| self.verdict_of_quorum(*index).is_none());
         refused.map(|(index, expiry)| (expiry, self.remaining_times(index).first().copied().unwrap_or(0)))
+    }
+
+    /// Returns the expiries of a [`Question::Consent`] whose serial numbers a quorum will never
+    /// again renew in memory.
+    pub(super) fn closed_expiries(&self) -> impl Iterator<Item = Expiry> {
+        let is_closed =
+            |(index, expiry): &(usize, Expiry)| self.closers(*index, *expiry).is_some_and(|it| it.is_quorum());
+        self.expiries().filter(is_closed).map(|(_, expiry)| expiry)
+    }
+
+    /// Returns the most voters of one membership that will never again renew the lease of `expiry`,
+    /// which is at `index` in the question, in memory.
+    fn closers(&self, index: usize, expiry: Expiry) -> Option<Agreement> {
+        self.largest_agreement(|answer| {
+            let has_consented = answer.verdicts.get(index) == Some(&Verdict::Consented);
+            (has_consented || answer.floor >= Some(expiry.serial)).then_some(Verdict::Refused)
+        })
     }
 
     fn expiries(&self) -> impl Iterator<Item = (usize, Expiry)> {

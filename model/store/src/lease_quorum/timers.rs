@@ -33,13 +33,27 @@ struct Timer {
     /// `None` while the timer waits.
     running: Option<RunningTimer>,
     has_consented: bool,
+    /// Whether a change of voters has stopped the timer. The voter then asks the others as soon as
+    /// the timer runs again, to learn that the serial number is closed.
+    asks_at_once: bool,
+    closure: Closure,
+}
+
+/// Whether a quorum refuses a serial number for good. Nothing reverses that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Closure {
+    Open,
+    /// The next tick that brings the clock up to date begins the last TTL.
+    Waiting,
+    /// The last TTL ends at this time of the timers' clock, in milliseconds.
+    EndsAt(u64),
 }
 
 /// All times are in milliseconds, and the first two on the timers' clock.
 #[derive(Clone, Copy, Debug)]
 struct RunningTimer {
     ends_at: u64,
-    /// When to ask for consent. It is later than `ends_at` if other voters have time left.
+    /// When to ask for consent.
     asks_at: u64,
     /// How far the clock lagged behind real time when the timer began.
     lag_at_start: u64,
@@ -76,8 +90,16 @@ impl Hash for MarkedLeaseTimers {
             let until = |at: u64| at.saturating_sub(self.clock_ms);
             let times = timer.running.map(|it| (until(it.ends_at), until(it.asks_at + self.delay_ms(false))));
             let uncounted_ms = self.uncounted_ms(*id, timer.lease).min(2 * timer.lease.ttl_ms());
-            (id, timer.lease, times, uncounted_ms, timer.has_consented).hash(state);
+            let closure =
+                if let Closure::EndsAt(at) = timer.closure { Closure::EndsAt(until(at)) } else { timer.closure };
+            (id, timer.lease, times, uncounted_ms, timer.has_consented, timer.asks_at_once, closure).hash(state);
         }
+    }
+}
+
+impl Timer {
+    fn new(lease: Lease) -> Timer {
+        Timer { lease, running: None, has_consented: false, asks_at_once: false, closure: Closure::Open }
     }
 }
 
@@ -106,9 +128,14 @@ impl MarkedLeaseTimers {
         for id in std::mem::take(&mut self.waiting) {
             let Some(timer) = self.timers.get_mut(&id) else { continue };
             let ends_at = self.clock_ms.saturating_add(timer.lease.ttl_ms());
-            timer.running =
-                Some(RunningTimer { ends_at, asks_at: ends_at, lag_at_start: self.real_ms - self.clock_ms });
-            self.by_time_to_ask.insert((ends_at, id));
+            if timer.closure == Closure::Waiting {
+                timer.closure = Closure::EndsAt(ends_at);
+            }
+            if timer.running.is_none() {
+                let asks_at = if std::mem::take(&mut timer.asks_at_once) { self.clock_ms } else { ends_at };
+                timer.running = Some(RunningTimer { ends_at, asks_at, lag_at_start: self.real_ms - self.clock_ms });
+                self.by_time_to_ask.insert((asks_at, id));
+            }
         }
     }
 
@@ -118,7 +145,7 @@ impl MarkedLeaseTimers {
             match change {
                 DiffItem::Add(id, lease) | DiffItem::Update { new: (id, lease), .. } => {
                     self.stop(*id);
-                    self.timers.insert(*id, Timer { lease: *lease, running: None, has_consented: false });
+                    self.timers.insert(*id, Timer::new(*lease));
                     self.waiting.insert(*id);
                 }
                 DiffItem::Remove(id, _) => {
@@ -150,10 +177,35 @@ impl MarkedLeaseTimers {
         }
     }
 
-    /// Forgets all timers and consents. The next tick starts a timer for each lease.
+    /// Gives all leases their whole TTL again, and forgets the consents.
     pub(super) fn restart_all(&mut self) {
-        let MarkedLeaseTimers { allowance_ms, round_trip_ms, applied, .. } = *self;
-        *self = MarkedLeaseTimers { allowance_ms, round_trip_ms, applied, ..MarkedLeaseTimers::default() };
+        self.by_time_to_ask.clear();
+        for (id, timer) in &mut self.timers {
+            *timer = Timer { asks_at_once: true, closure: timer.closure, ..Timer::new(timer.lease) };
+            self.waiting.insert(*id);
+        }
+    }
+
+    /// Records that a quorum will never again renew the serial number of `expiry` in memory.
+    pub(super) fn close(&mut self, expiry: Expiry) {
+        if let Some(timer) = self.timers.get_mut(&expiry.lease)
+            && timer.lease.serial == expiry.serial
+            && timer.closure == Closure::Open
+        {
+            timer.closure = Closure::Waiting;
+            self.waiting.insert(expiry.lease);
+        }
+    }
+
+    /// Returns the milliseconds until the serial number of `expiry` will have been closed for a
+    /// whole TTL, or `None` if it is not known to be closed.
+    pub(super) fn remaining_ms_of_closed(&self, expiry: Expiry) -> Option<u64> {
+        let timer = self.timers.get(&expiry.lease).filter(|timer| timer.lease.serial == expiry.serial)?;
+        match timer.closure {
+            Closure::Open => None,
+            Closure::Waiting => Some(timer.lease.ttl_ms()),
+            Closure::EndsAt(at) => Some(at.saturating_sub(self.clock_ms)),
+        }
     }
 
     pub(super) fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
@@ -193,9 +245,13 @@ impl MarkedLeaseTimers {
         let is_due = |(asks_at, _): &&(u64, LeaseId)| asks_at.saturating_add(self.delay_ms(leads)) <= self.clock_ms;
         let due = self.by_time_to_ask.iter().take_while(is_due).take(CONSENT_REQUESTS_MAX * LEASE_BATCH_MAX);
         let leases = Vec::from_iter(due.filter_map(|(_, id)| Some((*id, self.timers.get(id)?.lease))));
+        // Only a timer that has run out shows that there was a quorum for a whole TTL.
+        let uncounted_ms = |&(id, lease): &(LeaseId, Lease)| {
+            if self.remaining_ms(id, lease) == 0 { self.uncounted_ms(id, lease) } else { u64::MAX }
+        };
         let question = |leases: &[(LeaseId, Lease)]| Question::Consent {
             expiries: leases.iter().map(|(id, lease)| Expiry { lease: *id, serial: lease.serial }).collect(),
-            uncounted_ms: leases.iter().map(|(id, lease)| self.uncounted_ms(*id, *lease)).fold(0, u64::max),
+            uncounted_ms: leases.iter().map(uncounted_ms).fold(0, u64::max),
         };
         leases.chunks(LEASE_BATCH_MAX).map(question).collect()
     }
@@ -205,7 +261,7 @@ impl MarkedLeaseTimers {
         let timer = self.timers.get_mut(&expiry.lease).filter(|timer| timer.lease.serial == expiry.serial);
         let Some(Timer { lease, running: Some(running), .. }) = timer else { return };
         self.by_time_to_ask.remove(&(running.asks_at, expiry.lease));
-        running.asks_at = running.ends_at.max(self.clock_ms + wait_ms.clamp(1, lease.ttl_ms().max(1)));
+        running.asks_at = self.clock_ms + wait_ms.clamp(1, lease.ttl_ms().max(1));
         self.by_time_to_ask.insert((running.asks_at, expiry.lease));
     }
 }

@@ -3,9 +3,9 @@
 //! # Invariants
 //!
 //! - A voter consents only if a whole TTL has passed since it last renewed the lease, since it
-//!   first saw the serial number, since it started, and since it noticed its membership.
+//!   first saw the serial number, since it started, and since it noticed a change of voters.
 //! - It never renews a serial number to whose expiry it may have consented, even before a restart.
-//! - It renews each serial number in at most one membership: the one in which it was given out.
+//! - It renews a serial number only until the voters change.
 
 use super::messages::{Membership, Question, Verdict, VoterAnswer};
 use super::tally::Tally;
@@ -16,9 +16,10 @@ use crate::{Call, Caller, Command, Expiry, Lease, LeaseId, LeaseTimerInput, Mvcc
 use imbl::OrdMap;
 use paxos_consensus::identity::Participation;
 use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Role;
 use paxos_consensus::replica::executor::Executor;
-use paxos_consensus::replica::operation::Entry;
-use std::collections::BTreeMap;
+use paxos_consensus::replica::operation::{Act, Entry, Operation};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of a node's replica between two of its steps.
 #[derive(Clone, Copy)]
@@ -58,11 +59,17 @@ pub struct LeaseVoter {
     last_serial: u64,
     /// The slot at which the latest membership of that state takes effect.
     membership_since: Slot,
+    /// The voters of that membership.
+    voters: BTreeSet<usize>,
     /// Only serial numbers above this one are renewed. `None` after a start, until a read barrier
     /// has shown all serial numbers to which the node may have consented before.
     floor: Option<u64>,
     /// The refused renewals that only a new serial number cures, each with its caller.
     renewals_to_log: BTreeMap<LeaseId, Caller>,
+}
+
+fn membership_since(state: &Executor<Mvcc>) -> Slot {
+    state.settings.as_ref().map_or(0, |settings| settings.configurations.latest().0)
 }
 
 impl ReplicaView<'_> {
@@ -86,7 +93,7 @@ impl LeaseVoter {
     /// Advances the timers. The caller must obtain `state` before it reads the clock, and let no
     /// question be answered between reading the clock and this call.
     pub fn tick(&mut self, tick: VoterTick, state: &Executor<Mvcc>) {
-        self.notice(state);
+        self.notice_with_log(state, &OrdMap::new());
         if self.floor.is_none() && tick.barrier.is_some_and(|slot| slot <= self.applied) {
             self.floor = Some(self.last_serial);
         }
@@ -96,19 +103,44 @@ impl LeaseVoter {
         self.timers.tick(input, state);
     }
 
-    /// Takes note of `state`, unless a newer one was seen. It may follow a snapshot, and so be any
-    /// number of changes of members ahead.
-    fn notice(&mut self, state: &Executor<Mvcc>) {
+    /// Whether `state` has a change of members that the voter has not seen. Call
+    /// [`LeaseVoter::notice`] then, or a tick will take it for a change of voters.
+    pub fn has_missed_change(&self, state: &Executor<Mvcc>) -> bool {
+        state.applied >= self.applied && membership_since(state) != self.membership_since
+    }
+
+    /// Takes note of the replica's state, unless a newer one was seen.
+    pub fn notice(&mut self, view: ReplicaView<'_>) {
+        self.notice_with_log(view.state, view.log);
+    }
+
+    /// `state` may follow a snapshot, and so be any number of changes of members ahead.
+    fn notice_with_log(&mut self, state: &Executor<Mvcc>, log: &OrdMap<Slot, Entry<Command>>) {
         if state.applied < self.applied {
             return;
         }
-        self.applied = state.applied;
+        let has_change = self.has_missed_change(state);
         self.last_serial = state.machine.last_serial();
-        let since = state.settings.as_ref().map_or(0, |settings| settings.configurations.latest().0);
-        if std::mem::replace(&mut self.membership_since, since) != since {
+        if has_change && !(self.applied..state.applied).all(|slot| self.keeps_voters(log.get(&slot))) {
             self.timers.restart_all();
             self.floor = self.floor.and(Some(self.last_serial));
         }
+        if has_change || self.voters.is_empty() {
+            self.voters =
+                state.settings.iter().flat_map(|settings| settings.latest().voters()).map(usize::from).collect();
+        }
+        self.membership_since = membership_since(state);
+        self.applied = state.applied;
+    }
+
+    /// Whether `entry` is known, and names no other voters than those that this voter has seen.
+    fn keeps_voters(&self, entry: Option<&Entry<Command>>) -> bool {
+        let keeps = |operation: &Operation<Command>| {
+            let Operation::InSession { act: Act::ChangeMembers { members, .. }, .. } = operation else { return true };
+            let voters = members.iter().filter(|(_, role)| *role == Role::Voter).map(|(node, _)| usize::from(*node));
+            BTreeSet::from_iter(voters) == self.voters
+        };
+        entry.is_some_and(|entry| entry.operations().iter().all(keeps))
     }
 
     /// Whether the node, whose applied state is `store`, should run a read barrier.
@@ -118,7 +150,7 @@ impl LeaseVoter {
 
     /// Answers a question of any node, which may be this one.
     pub fn answer(&mut self, question: &Question, view: ReplicaView<'_>) -> VoterAnswer {
-        self.notice(view.state);
+        self.notice(view);
         let store = &view.state.machine;
         // A full disk can take the replica back to a state with earlier serial numbers or members.
         let has_reverted = view.state.applied < self.applied;
@@ -139,7 +171,7 @@ impl LeaseVoter {
                 leases.iter().map(renew).collect()
             }
         };
-        VoterAnswer { membership, verdicts }
+        VoterAnswer { membership, verdicts, floor: self.floor }
     }
 
     fn renew(&mut self, id: LeaseId, caller: &Caller, store: &Mvcc) -> Verdict {
@@ -201,12 +233,17 @@ impl LeaseVoter {
     }
 
     /// Takes the answers to a request for consent, and returns the expiries to propose. The others
-    /// become due again when a voter that had time left can consent.
+    /// become due again when a voter that had time left can consent, or when their last TTL ends.
     pub fn conclude(&mut self, tally: &Tally) -> Vec<Expiry> {
+        tally.closed_expiries().for_each(|expiry| self.timers.close(expiry));
+        let mut expiries = tally.agreed_expiries();
         for (expiry, wait_ms) in tally.postponed_expiries() {
-            self.timers.postpone(expiry, wait_ms);
+            match self.timers.remaining_ms_of_closed(expiry) {
+                Some(0) => expiries.push(expiry),
+                closed_ms => self.timers.postpone(expiry, wait_ms.min(closed_ms.unwrap_or(u64::MAX))),
+            }
         }
-        tally.agreed_expiries()
+        expiries
     }
 
     /// Returns the renewals that the node should propose, so that this voter renews those leases in

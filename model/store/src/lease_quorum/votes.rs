@@ -73,7 +73,7 @@ impl EndangeredLeases {
     }
 }
 
-/// An expiry of a marked lease is harmless, because a quorum has consented to it, and refuses.
+/// An expiry of a marked lease is harmless, because a quorum already refuses to renew it.
 fn is_harmless(maintenance: &Maintenance) -> bool {
     use Maintenance::{Ages, Declare, Expire, Forget, Label, Sweep, Trim};
     matches!(maintenance, Expire(_) | Sweep | Trim(_) | Forget(_) | Ages(_) | Declare(..) | Label(_))

@@ -1,12 +1,13 @@
-//! Checks the ways to recover from the loss of a majority, on real replicas of the store.
+//! Checks the ways to recover from the loss of a majority, on clusters of whole nodes.
 //!
 //! Nodes 0, 1 and 2 form a cluster, and each node's address is its number. The operator assumes
 //! that node 0 is the only survivor. The other two may have continued without it, and may come
 //! back. A lock's fencing token is the revision of a write, so checking revisions also checks
 //! tokens.
 
+use super::nodes::Cluster;
+use super::nodes::step::{Group, members};
 use crate::collections::{VecMap, VecSet};
-use crate::scopes::cluster;
 use crate::scopes::coarse::{self, Coarse};
 use crate::scopes::identity::Findings;
 use crate::scopes::identity::restart::lost_in_restart;
@@ -17,14 +18,13 @@ use RecoveryStep::{
 };
 use paxos_consensus::identity::succession::{self, Predecessor, Predecessors};
 use paxos_consensus::identity::{Holder, Identity, Origin, Participation, PeerDiskId, Record, View};
+use paxos_consensus::node::ClientAnswer;
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::durable::Durable;
-use paxos_consensus::replica::message::{Act, Done, Message, Outcome, Request};
-use paxos_consensus::replica::{Options, Replica, State, Timer};
-use paxos_consensus::trace::Input;
+use paxos_consensus::replica::message::{Act, Done, Outcome, Request};
+use paxos_consensus::replica::{Options, Replica};
 use paxos_store::{Call, Caller, LeaseId, Mvcc, Reply, Response, Revision, RevisionBumpOptions, WithLease, Write};
-use stateright::actor::{Actor, Id, Out};
-use std::borrow::Cow;
+use stateright::actor::Id;
 use std::fmt;
 use std::sync::Arc;
 
@@ -41,6 +41,7 @@ const ELSEWHERE: usize = 3;
 /// The microseconds between two of the operator's commands. No cluster makes this many revisions in
 /// that time.
 const PAUSE: i64 = 1000;
+const GROUPS: [Group; 7] = ["0", "1", "2", "01", "02", "12", "012"];
 /// The clock reading at the operator's first command.
 pub(super) const CLOCK: i64 = 1 << 50;
 
@@ -48,7 +49,7 @@ pub const SCOPES: [StandaloneScope; 3] = [
     StandaloneScope {
         name: "lost-majority",
         description: "After each way back from a lost majority, also twice, no revision is given out again.",
-        bounds: "3 replicas, a scripted beginning, then 2 ways back, 1 from the new cluster, 2 writes before and 2 after, in coarse steps",
+        bounds: "3 nodes, a scripted beginning, then 2 ways back, 1 from the new cluster, 2 writes before and 2 after, in coarse steps",
         method: Method::CoarseSteps,
         default: true,
         property: REVISIONS_RISE,
@@ -61,7 +62,7 @@ pub const SCOPES: [StandaloneScope; 3] = [
     StandaloneScope {
         name: "old-cluster-returns",
         description: "Old nodes return beside a recovered cluster, or go on beside a drill.",
-        bounds: "3 replicas, a scripted beginning, then 2 recoveries, 2 more from the new cluster, a new member and 3 returns, in coarse steps",
+        bounds: "3 nodes, a scripted beginning, then 2 recoveries, 2 more from the new cluster, a new member and 3 returns, in coarse steps",
         method: Method::CoarseSteps,
         default: true,
         property: OLD_CLUSTER_ENDS,
@@ -75,7 +76,7 @@ pub const SCOPES: [StandaloneScope; 3] = [
     StandaloneScope {
         name: "cluster-rebuilt",
         description: "A cluster that is rebuilt empty, restored or recovered gives out no lease ID of an earlier one.",
-        bounds: "3 replicas, a scripted beginning, then 2 new clusters, 1 write before and 2 after, in coarse steps",
+        bounds: "3 nodes, a scripted beginning, then 2 new clusters, 1 write before and 2 after, in coarse steps",
         method: Method::CoarseSteps,
         default: true,
         property: LEASE_IDS_DIFFER,
@@ -123,59 +124,35 @@ impl fmt::Display for RecoveryStep {
     }
 }
 
-/// Replicas that can reach each other. Maps each node number to its state and its saved state.
-#[derive(Clone, Debug, Default, Hash)]
-struct Replicas(VecMap<usize, (State<Mvcc>, Arc<Durable<Mvcc>>)>);
-
 pub(super) fn replica(nodes: usize) -> Replica<Mvcc> {
     Replica::new(Configuration::of_voters(nodes), Options { pre_vote: false, ..Options::default() })
 }
 
-impl Replicas {
-    fn start(&mut self, replica: &Replica<Mvcc>, node: usize, stored: Durable<Mvcc>) {
-        let stored = Arc::new(stored);
-        self.0.insert(node, (replica.on_start(node.into(), &Some(stored.clone()), &mut Out::new()), stored));
-    }
+/// Starts a cluster of one node, whose configuration file lists `file` nodes.
+fn start_alone(file: usize, stored: Durable<Mvcc>) -> Cluster {
+    Cluster::of_nodes(vec![(replica(file), stored)])
+}
 
-    /// Sends `request` to the first node of `group`, which tries to lead. Returns the revision and
-    /// the lease ID in the answer.
-    fn ask(
-        &mut self,
-        replica: &Replica<Mvcc>,
-        group: &[usize],
-        request: paxos_store::Request,
-    ) -> Option<(Revision, LeaseId)> {
-        let first = *group.first()?;
-        let mut answer = None;
-        let request = Request::Write { session: None, act: Act::Apply(Call::new(Caller::Anonymous, request).into()) };
-        let message = Message::Request { number: 0, timeout_ms: 1, request };
-        let timers = [Timer::Election, Timer::Resend, Timer::Resend].into_iter().cycle().take(12).map(Input::Timeout);
-        for input in [Input::Deliver { src: 9.into(), msg: message }].into_iter().chain(timers) {
-            cluster::exchange(first, input, |network, at, input| {
-                let Some((state, stored)) = self.0.get_mut(&at).filter(|_| group.contains(&at)) else { return };
-                let mut stepped = cluster::step_among(
-                    replica,
-                    at.into(),
-                    &|peer| group.contains(&peer.into()),
-                    Cow::Borrowed(state),
-                    input,
-                );
-                for (_, outcome) in network.send(at, &mut stepped, |message| message) {
-                    let Outcome::Done(Done::Applied(Reply::Returned(returned))) = outcome else { continue };
-                    answer = returned.result.as_ref().ok().map(|response| match response {
-                        Response::Written(record) => (returned.revision, record.lease),
-                        _ => (returned.revision, 0),
-                    });
-                }
-                *stored = stepped.saved.unwrap_or_else(|| stored.clone());
-                *state = stepped.state.into_owned();
-            });
-            if answer.is_some() {
-                break;
-            }
-        }
-        answer
-    }
+fn stored(cluster: &Cluster, node: usize) -> Durable<Mvcc> {
+    Durable::clone(&cluster.hosts[node].disk.stored)
+}
+
+/// Sends `request` to the first node of `group`, which tries to lead. Returns the revision and the
+/// lease ID in the answer.
+fn ask(cluster: &mut Cluster, group: Group, request: paxos_store::Request) -> Option<(Revision, LeaseId)> {
+    let first = members(group).next()?;
+    let act = Act::Apply(Call::new(Caller::Anonymous, request).into());
+    cluster.submit(first, Request::Write { session: None, act }, None);
+    cluster.run(group);
+    cluster.elect(group);
+    let asked = (first, cluster.hosts[first].last_request);
+    let (.., answer) =
+        cluster.answers.replace(Vec::new())?.into_iter().find(|(at, number, _)| (*at, *number) == asked)?;
+    let ClientAnswer::Outcome(Outcome::Done(Done::Applied(Reply::Returned(returned)))) = answer else { return None };
+    returned.result.as_ref().ok().map(|response| match response {
+        Response::Written(record) => (returned.revision, record.lease),
+        _ => (returned.revision, 0),
+    })
 }
 
 fn put() -> paxos_store::Request {
@@ -190,7 +167,7 @@ fn put() -> paxos_store::Request {
 /// The newest cluster that the operator has created.
 #[derive(Clone, Debug, Hash)]
 struct Successor {
-    replicas: Replicas,
+    cluster: Cluster,
     /// The number of nodes in its configuration file.
     file: usize,
     address: usize,
@@ -199,7 +176,7 @@ struct Successor {
 
 #[derive(Clone, Debug, Hash)]
 struct LostMajorityWorld {
-    old: Replicas,
+    old: Cluster,
     /// The identity of each old node that runs.
     identities: VecMap<usize, Identity>,
     /// The identity record of node 0 while it is stopped.
@@ -220,8 +197,7 @@ struct LostMajorityWorld {
 
 impl LostMajorityWorld {
     fn view(&self, node: usize) -> View {
-        let (state, stored) = &self.old.0[&node];
-        View::of(3, state, stored)
+        View::of(3, self.old.node(node).state(), self.old.node(node).stored())
     }
 
     fn takes_part(&self, node: usize) -> bool {
@@ -230,10 +206,10 @@ impl LostMajorityWorld {
             .is_some_and(|identity| identity.participation(&self.view(node)) != Participation::Excluded)
     }
 
-    fn write_old(&mut self, group: &str, found: &mut Findings) {
-        let group = group.bytes().map(|digit| usize::from(digit - b'0'));
-        let group: Vec<usize> = group.filter(|node| self.takes_part(*node)).collect();
-        let Some((revision, lease)) = self.old.ask(&replica(3), &group, put()) else { return };
+    fn write_old(&mut self, group: Group, found: &mut Findings) {
+        let group = Vec::from_iter(members(group).filter(|node| self.takes_part(*node)));
+        let running = GROUPS.into_iter().find(|running| members(running).eq(group.iter().copied())).unwrap_or_default();
+        let Some((revision, lease)) = ask(&mut self.old, running, put()) else { return };
         self.note_lease(lease, found);
         self.has_lost |= !group.contains(&0);
         // Writes that the old cluster answers after it was abandoned are lost in any case.
@@ -251,7 +227,7 @@ impl LostMajorityWorld {
 
     fn write_new(&mut self, found: &mut Findings) {
         let Some(new) = &mut self.new else { return };
-        let (revision, lease) = new.replicas.ask(&replica(new.file), &[0, 1, 2], put()).unzip();
+        let (revision, lease) = ask(&mut new.cluster, "0", put()).unzip();
         lease.into_iter().for_each(|lease| self.note_lease(lease, found));
         found.require(REVISIONS_RISE, revision > Some(self.highest), || {
             format!("a write gets the revision {revision:?}, and a client received {} before", self.highest)
@@ -266,9 +242,8 @@ impl LostMajorityWorld {
 
     /// Starts a new cluster that knows nothing of earlier revisions, and so may repeat them.
     fn start_unaware(&mut self, file: usize, stored: Durable<Mvcc>) {
-        let mut replicas = Replicas::default();
-        replicas.start(&replica(file), 0, stored);
-        self.new = Some(Successor { replicas, file, address: 0, predecessors: Predecessors::default() });
+        let cluster = start_alone(file, stored);
+        self.new = Some(Successor { cluster, file, address: 0, predecessors: Predecessors::default() });
         self.highest = 0;
     }
 
@@ -278,7 +253,7 @@ impl LostMajorityWorld {
             self.survivor_record = identity.record().clone();
         }
         self.clock += PAUSE;
-        Durable::clone(&self.old.0[&0].1)
+        stored(&self.old, 0)
     }
 
     /// Recovers `stored`, the state of a node 0 whose configuration file lists `file` nodes.
@@ -301,9 +276,7 @@ impl LostMajorityWorld {
             survivor: 0.into(),
             store: self.survivor_record.store,
         });
-        let mut replicas = Replicas::default();
-        replicas.start(&replica(0), 0, recovered);
-        self.new = Some(Successor { replicas, file: 0, address, predecessors });
+        self.new = Some(Successor { cluster: start_alone(0, recovered), file: 0, address, predecessors });
         self.is_survivor_retired |= succession::must_retire_survivor_directory(&address.to_string(), &["0".into()]);
         self.replaced.extend((address == 0).then_some(0));
     }
@@ -311,26 +284,23 @@ impl LostMajorityWorld {
     fn recover_new(&mut self) {
         let Some(mut new) = self.new.take() else { return };
         self.clock += PAUSE;
-        let (recovered, cluster) = self.recovered(new.file, Durable::clone(&new.replicas.0[&0].1), self.clock);
+        let (recovered, cluster) = self.recovered(new.file, stored(&new.cluster, 0), self.clock);
         new.predecessors = new.predecessors.with_newest_predecessor(Predecessor {
             cluster,
             survivor: 0.into(),
             store: self.clock as u128,
         });
-        (new.replicas, new.file) = Default::default();
-        new.replicas.start(&replica(0), 0, recovered);
-        self.new = Some(new);
+        self.new = Some(Successor { cluster: start_alone(0, recovered), file: 0, ..new });
     }
 
     fn restore(&mut self) {
         let revision = replica(3).state_with_votes_applied(0.into(), self.stop_survivor().into()).machine.revision();
-        let mut replicas = Replicas::default();
-        replicas.start(&replica(1), 0, Durable::of_initial_member_at(self.clock as u64, paxos_store::NEWEST_LEVEL));
+        let mut cluster = start_alone(1, Durable::of_initial_member_at(self.clock as u64, paxos_store::NEWEST_LEVEL));
         let end = paxos_store::Restore::Users { accounts: Vec::new(), enforced: false, secret: "".into() };
         for part in [paxos_store::Restore::Begin { revision, clock: self.clock }, end] {
-            replicas.ask(&replica(1), &[0], paxos_store::Request::Restore(part));
+            ask(&mut cluster, "0", paxos_store::Request::Restore(part));
         }
-        self.new = Some(Successor { replicas, file: 1, address: 0, predecessors: Predecessors::default() });
+        self.new = Some(Successor { cluster, file: 1, address: 0, predecessors: Predecessors::default() });
     }
 
     fn dial(&mut self, node: usize) {
@@ -349,7 +319,7 @@ impl LostMajorityWorld {
             found.seen.insert(RETIRED);
             return;
         }
-        self.old.start(&replica(3), node, Durable::clone(&self.old.0[&node].1));
+        self.old.restart(node, replica(3));
         self.identities
             .insert(node, Identity::start(node.into(), running.unwrap_or(self.survivor_record.clone()), None));
     }
@@ -372,10 +342,9 @@ impl Coarse for LostMajorityWorld {
             record.peer_disk_ids.extend(peers.map(|peer| (Id::from(peer), PeerDiskId::new(Holder::Met(store(peer))))));
             record
         };
-        let mut old = Replicas::default();
-        (0..3).for_each(|node| {
-            old.start(&replica(3), node, Durable::of_initial_member_at(7 << node << 40, paxos_store::NEWEST_LEVEL))
-        });
+        let founder =
+            |node: u64| (replica(3), Durable::of_initial_member_at(7 << node << 40, paxos_store::NEWEST_LEVEL));
+        let old = Cluster::of_nodes((0..3).map(founder).collect());
         let identities = (0..3).map(|node| (node, Identity::start(node.into(), record(node), None))).collect();
 
         let replaced = Vec::new();
@@ -415,6 +384,9 @@ impl Coarse for LostMajorityWorld {
             }),
             Dial(node) => self.dial(node),
             StartOld(node) => self.start_old(node, &mut found),
+        }
+        for cluster in self.new.iter_mut().map(|new| &mut new.cluster).chain([&mut self.old]) {
+            found.violated.extend(std::mem::take(&mut cluster.findings).violated);
         }
         for node in 0..3 {
             let is_replaced = self.replaced.contains(&node);

@@ -462,7 +462,7 @@ fn retained(c: &Cases<'_>) -> Result<(), Broken> {
     retained.release(&state(4, false));
     let shown =
         [(2, false), (6, false), (6, true)].map(|(decided, current)| shows(&retained, &state(decided, current)));
-    c.expect("local reads after two restarts", shown, [Some(5), Some(6), None])?;
+    c.expect("local reads after two restarts", shown, [Some(5), Some(6), Some(6)])?;
     retained.release(&state(5, false));
     c.expect("the retained state is freed", retained.latest_state(&state(2, false)).applied, 2)
 }

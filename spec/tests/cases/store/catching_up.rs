@@ -84,7 +84,8 @@ impl Scanned {
             lookups.set(lookups.get() + 1);
             index.borrow_mut()
         };
-        let mut poll = Poll { state: self.state.clone(), caller: Caller::Anonymous, cursor: cursor.clone() };
+        let mut poll =
+            Poll { state: self.state.clone(), earlier: None, caller: Caller::Anonymous, cursor: cursor.clone() };
         let mut shown = Vec::new();
         let mut polls = 0;
         while poll.cursor.next <= store.revision() {

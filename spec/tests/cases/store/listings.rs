@@ -48,7 +48,8 @@ fn events() -> Check {
     store.apply(&call(Request::Revoke(1)));
     let cursor = store.watch(KeyRange::all(), store.revision());
     let state = Executor { machine: store.clone(), ..Executor::default() }.into();
-    let mut batch = Poll { state, caller: Caller::Anonymous, cursor }.run(0).map_err(|error| error.to_string())?;
+    let mut batch =
+        Poll { state, earlier: None, caller: Caller::Anonymous, cursor }.run(0).map_err(|error| error.to_string())?;
     let mut lengths = vec![batch.events.len()];
     while batch.rest.is_some() && lengths.len() < PAGES_MAX {
         store.next_events_page(&mut batch, 2);

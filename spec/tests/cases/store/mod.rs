@@ -14,6 +14,7 @@ mod repeats;
 mod rewrites;
 mod roles;
 mod timers;
+mod tombstones;
 mod waiting;
 
 use paxos_spec::rules::scopes::probe::Tally;
@@ -45,4 +46,5 @@ tests! {
     rewrites: check(&rewrites::CASES),
     roles: check(&roles::CASES),
     small_members: check(&outlier_member::QUOTAS),
+    tombstones: check(&tombstones::CASES),
 }

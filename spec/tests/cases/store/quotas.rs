@@ -293,6 +293,7 @@ fn pages() -> Check {
     store.apply(&call(Request::Revoke(1)));
     let cursor = store.watch(KeyRange::all(), store.revision());
     let poll = Poll {
+        earlier: None,
         state: Executor { machine: store.clone(), ..Executor::default() }.into(),
         caller: Caller::Anonymous,
         cursor,

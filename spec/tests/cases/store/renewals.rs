@@ -136,7 +136,11 @@ fn tally(question: &Question, voters: usize, answers: &[(u64, &[Verdict])]) -> T
     for (node, (since, verdicts)) in answers.iter().enumerate() {
         tally.record(
             node,
-            VoterAnswer { membership: Some(Membership { since: *since, voters }), verdicts: verdicts.to_vec() },
+            VoterAnswer {
+                membership: Some(Membership { since: *since, voters }),
+                verdicts: verdicts.to_vec(),
+                floor: None,
+            },
         );
     }
     tally
@@ -177,7 +181,8 @@ fn quorums() -> Check {
     let two_memberships = tally(&renewal(&[1]), 3, &[(0, &[RENEWED]), (7, &[RENEWED])]);
     same!(two_memberships.renewed(0), None, "the renewal by voters of two memberships");
     let mut of_two_sizes = tally(&renewal(&[1]), 3, &[(0, &[RENEWED][..]); 2]);
-    let of_seven = VoterAnswer { membership: Some(Membership { since: 7, voters: 7 }), verdicts: vec![newer] };
+    let of_seven =
+        VoterAnswer { membership: Some(Membership { since: 7, voters: 7 }), verdicts: vec![newer], floor: None };
     (2..5).for_each(|node| of_two_sizes.record(node, of_seven.clone()));
     same!(of_two_sizes.renewed(0), Some(LEASE), "the renewal by two of three voters, beside three of seven");
     Ok(())

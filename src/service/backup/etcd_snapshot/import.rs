@@ -10,7 +10,7 @@ use super::users::{check_users_are_restorable, read_users_and_roles};
 use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, ExtraStoreState};
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{BackupPreamble, Writer};
-use paxos_runtime::storage::{RestoreSize, RestoreSizeCounter};
+use crate::service::backup::restore_size::{RestoreSize, RestoreSizeCounter};
 use paxos_store::limits::{KEY_BYTES_MAX, TTL_MAX};
 use paxos_store::{Account, LeaseId, Record, Request, RequestLimits, Restore, Revision, RevisionBumpOptions};
 use sha2::{Digest, Sha256};

@@ -24,12 +24,12 @@
 //! ```
 
 use super::{BackupLineReader, BackupTrailer, Head, Parts, format_checksum, push_line};
+use crate::service::request::tokens::random_hex;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc32fast::Hasher;
 use paxos_consensus::kv::Entry;
 use paxos_consensus::replica::ballot::Slot;
-use paxos_runtime::machine::tokens::random_hex;
 use paxos_store::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record, RequestLimits};
 use paxos_store::{Grant, KeyAccessKind, KeyRange, PasswordHash, Role, Roles, UserRolesAndPassword};
 use paxos_store::{Request, Required, Restore, Revision};

@@ -113,6 +113,7 @@ const STORE_DAMAGED: FindingKind =
 const RESTORE_UNFINISHED: FindingKind =
     (Critical, "restore_unfinished", "Wait if the restore or import is still running.");
 const STORE_FULL: FindingKind = (Critical, "store_full", "Free space on the node's file system.");
+const DISK_NEARLY_FULL: FindingKind = (Warning, "disk_nearly_full", "Free space on the node's file system.");
 const DISK_TOO_FULL_TO_VOTE: FindingKind =
     (Critical, "store_full", "Free space on its file system, including enough for the writes that it missed.");
 const MEMORY_QUOTA_FULL: FindingKind =
@@ -560,6 +561,9 @@ impl FindingCollector<'_> {
                 format!("node {node} is out of space"),
                 "the node rejects puts, but serves reads and deletes",
             );
+        } else if let Some(disk) = status.file_system.filter(|disk| disk.nearly_full) {
+            let why = format!("{} MiB are free, so the node may soon reject puts", disk.free_bytes >> 20);
+            self.add_finding(DISK_NEARLY_FULL, &[node], format!("the file system of node {node} is nearly full"), why);
         }
         if status.too_full_to_vote || status.full {
             let limit = if status.node_setup().is_paxos_etcd() { "--quota-backend-bytes" } else { "store_max_mib" };

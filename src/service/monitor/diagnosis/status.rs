@@ -33,9 +33,17 @@ pub(super) struct Status {
     pub(super) full: bool,
     pub(super) restoring: bool,
     pub(super) too_full_to_vote: bool,
+    pub(super) file_system: Option<FileSystem>,
     pub(super) memory: MemoryUsage,
     #[serde(rename = "vitals")]
     pub(super) health_samples: Option<ReportedHealth>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct FileSystem {
+    pub(super) free_bytes: u64,
+    pub(super) nearly_full: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -50,6 +50,7 @@ fn each_fault_has_its_finding_and_no_other() {
         (1, "leader", Value::Null, "cut_off", 0),
         (1, "fenced", json!("why"), "fenced", 0),
         (1, "full", json!(true), "store_full", 1),
+        (1, "file_system", json!({"id": 1, "free_bytes": 0, "nearly_full": true}), "disk_nearly_full", 1),
         (1, "decided", json!("text"), "unreachable", 1),
         (1, "refuses", json!([{"node": 2, "why": ""}]), "store_refused", 1),
         (1, "level supported", json!(3), "upgrade", 1),

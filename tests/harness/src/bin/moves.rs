@@ -13,6 +13,7 @@
 use clap::Parser;
 use paxos_harness::faults::moving::{self, Settings};
 use paxos_harness::programs;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// Moves a cluster to other nodes under load and kills, and checks what clients saw.
@@ -31,6 +32,9 @@ struct Cli {
     seed: Option<u64>,
     #[arg(long, default_value_t = 6)]
     clients: u64,
+    /// The directory with the binaries `node` and `check`. By default they are built.
+    #[arg(long)]
+    programs: Option<PathBuf>,
     /// Do not record and replay the steps of the nodes.
     #[arg(long)]
     untraced: bool,
@@ -45,10 +49,12 @@ fn main() -> ExitCode {
     let Cli { times, clients, accidents, .. } = cli;
     let flag = accidents.as_ref().map_or_else(String::new, |only| format!(" --accidents {only:?}"));
     println!("cargo moves --times {times} --seed {seed} --clients {clients}{flag}");
-    let node = programs::program("node");
-    let check = (!cli.untraced && accidents.is_none()).then(programs::check);
+    let node = cli.programs.clone().unwrap_or_else(programs::directory).join("node");
+    let find_check = || cli.programs.as_ref().map_or_else(programs::check, |given| given.join("check"));
+    let check = (!cli.untraced && accidents.is_none()).then(find_check);
     let settings = Settings { seed, times: times as usize, accidents, clients, node, check, prints_steps: !cli.quiet };
-    match programs::build(&["node"]).and_then(|()| moving::run(&settings)) {
+    let built = if cli.programs.is_some() { Ok(()) } else { programs::build(&["node"]) };
+    match built.and_then(|()| moving::run(&settings)) {
         Ok(report) => {
             print!("{report}");
             if report.failures().is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

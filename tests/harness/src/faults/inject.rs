@@ -1,12 +1,13 @@
-//! Injects a schedule of faults into the nodes and the links between them.
+//! Injects a plan of faults into the nodes and the links between them.
 
 use super::network::Network;
 use super::nodes::Nodes;
 use super::proxy::{LinkFaults, LinkState};
 use super::request::{Attempt, HttpRequest, Sender};
-use super::schedule::{Fault, FaultStep, FaultTarget, PartitionShape};
+use super::shim::Shim;
 use crate::random::Random;
 use crate::workload::Load;
+use paxos_simulation::plan::{Fault, FaultKind, Moment, Shape, Target};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,12 @@ const LATE_START_DELAY: Duration = Duration::from_millis(1200);
 /// A node that lacks this many slots is sent a snapshot, since the others have truncated their
 /// logs.
 const BEHIND_SLOTS: u64 = super::SNAPSHOT_EVERY + super::TAIL + 16;
+/// How long a disk has its fault before its node is killed.
+const DISK_FAULT_TIME: Duration = Duration::from_millis(400);
+/// How long links are cut, so that their connections break.
+const RESET_TIME: Duration = Duration::from_millis(50);
+/// About how many writes and syncs a commit has. A slow disk delays each of them.
+const CALLS_PER_COMMIT: u32 = 8;
 /// A deposed leader sleeps through this many slots, in which the clients write most keys again.
 const MISSED_SLOTS: u64 = 40;
 
@@ -43,7 +50,9 @@ pub(crate) struct FaultInjector<'a> {
     load: &'a Load,
     sender: Sender,
     random: Random,
-    pub(crate) stats: BTreeMap<&'static str, FaultStats>,
+    /// The time in the plan at which the last step has ended.
+    time: Duration,
+    pub(crate) stats: BTreeMap<String, FaultStats>,
     /// How many times the leader was killed while another node was still receiving a snapshot.
     pub(crate) in_transfer: u64,
     /// How many times a leader woke up after its successor had decided [`MISSED_SLOTS`] slots.
@@ -67,6 +76,7 @@ impl<'a> FaultInjector<'a> {
             load,
             sender: Sender::of(load),
             random,
+            time: Duration::ZERO,
             stats,
             in_transfer,
             deposed,
@@ -75,21 +85,17 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Carries out one step of the schedule: its pause, its faults, their end, and the recovery of
-    /// all nodes.
-    pub(crate) fn step(&mut self, step: &FaultStep) -> Result<(), String> {
-        std::thread::park_timeout(Duration::from_millis(step.pause_ms));
+    /// Carries out faults that overlap: the pause before them, the faults, their end, and the
+    /// recovery of all nodes. They all end with the last one.
+    pub(crate) fn step(&mut self, step: &[Fault]) -> Result<(), String> {
+        self.wait_until(step[0].at);
         self.load.gaps.take(self.load.now());
         let leader = self.leader();
-        self.inject(step.fault, leader)?;
-        let half = Duration::from_millis(step.hold_ms / 2);
-        std::thread::park_timeout(half);
-        if let Some(also) = step.also {
-            self.inject(also, leader)?;
+        for fault in step {
+            self.wait_until(fault.at);
+            self.inject(fault, leader)?;
         }
-        std::thread::park_timeout(half);
-        let name = step.fault.name();
-        let also = step.also.map(Fault::name);
+        step.iter().for_each(|fault| self.wait_until(fault.at + fault.lasts));
         self.repair()?;
         let end = Instant::now() + Duration::from_secs(20);
         let begun = self.load.now();
@@ -103,19 +109,23 @@ impl<'a> FaultInjector<'a> {
         let gap = self.load.gaps.take(self.load.now());
         self.await_all_serving(step)?;
         let recovery_time = self.load.now() - begun;
-        let stats = self.stats.entry(name).or_default();
-        stats.times += 1;
-        stats.gap = stats.gap.max(gap);
-        stats.recovery_time = stats.recovery_time.max(recovery_time);
-        if let Some(also) = also {
-            self.stats.entry(also).or_default().times += 1;
+        for fault in step {
+            let stats = self.stats.entry(fault.name()).or_default();
+            stats.times += 1;
+            stats.gap = stats.gap.max(gap);
+            stats.recovery_time = stats.recovery_time.max(recovery_time);
         }
         Ok(())
     }
 
+    fn wait_until(&mut self, time: Duration) {
+        std::thread::park_timeout(time.saturating_sub(self.time));
+        self.time = self.time.max(time);
+    }
+
     /// Waits until every node serves. Progress of the regular clients does not prove that, because
     /// they can use any node.
-    fn await_all_serving(&mut self, step: &FaultStep) -> Result<(), String> {
+    fn await_all_serving(&mut self, step: &[Fault]) -> Result<(), String> {
         let end = Instant::now() + RECOVERY_TIMEOUT;
         for node in 0..self.nodes.count() {
             while self.sender.get(self.load.http_addresses[node], "/readyz", 500).is_none() {
@@ -127,8 +137,7 @@ impl<'a> FaultInjector<'a> {
             }
         }
         (0..self.nodes.count()).for_each(|node| self.nodes.may_end(node, false));
-        let has_demoted = |fault: Fault| matches!(fault, Fault::Demote(_));
-        if has_demoted(step.fault) || step.also.is_some_and(has_demoted) {
+        if step.iter().any(|fault| fault.kind == FaultKind::Demote) {
             for node in 0..self.nodes.count() {
                 while !self.set_role(node, node, "voter") {
                     if Instant::now() > end {
@@ -181,79 +190,76 @@ impl<'a> FaultInjector<'a> {
         self.random.below(self.nodes.count() as u64) as usize
     }
 
-    fn target_nodes(&self, target: FaultTarget, leader: usize) -> Vec<usize> {
-        let count = self.nodes.count();
-        match target {
-            FaultTarget::Leader => vec![leader],
-            FaultTarget::Other(places) => vec![(leader + places) % count],
-            FaultTarget::All => (0..count).collect(),
-        }
-    }
-
-    fn inject(&mut self, fault: Fault, leader: usize) -> Result<(), String> {
-        self.disks_were_full |= matches!(fault, Fault::FullDisk(_) | Fault::KillAllAtFullDisks);
-        match fault {
-            Fault::Kill(target) => self
-                .target_nodes(target, leader)
-                .into_iter()
-                .try_for_each(|node| self.nodes.kill(node))
-                .map_err(error_text),
-            Fault::Stop(target) => {
-                for node in self.target_nodes(target, leader) {
-                    if self.nodes.is_running(node) {
-                        self.nodes.terminate(node)?;
-                    }
+    fn inject(&mut self, fault: &Fault, leader: usize) -> Result<(), String> {
+        let all = Vec::from_iter(0..self.nodes.count());
+        let targets = fault.target.resolve(Some(leader), &all);
+        let healthy = LinkFaults::default();
+        match fault.kind {
+            FaultKind::Crash(moment) | FaultKind::PowerCut(moment) => {
+                if moment == Moment::AtSync {
+                    let delay_us = self.random.within(20_000..80_000) as u32;
+                    self.change_shims(&targets, false, |shim| shim.delay_us(delay_us))?;
+                    std::thread::park_timeout(DISK_FAULT_TIME);
+                }
+                if matches!(fault.kind, FaultKind::PowerCut(_)) {
+                    self.disturb_links_of(&targets, LinkFaults { state: LinkState::Stalled, ..healthy })?;
+                }
+                self.kill(&targets)
+            }
+            FaultKind::Stop => targets.into_iter().try_for_each(|node| match self.nodes.is_running(node) {
+                true => self.nodes.terminate(node),
+                false => Ok(()),
+            }),
+            FaultKind::Pause => {
+                targets.into_iter().for_each(|node| self.nodes.hang(node, true));
+                Ok(())
+            }
+            FaultKind::Cut { .. } | FaultKind::Partition(_) => {
+                let state = *self.random.pick(&[LinkState::Cut, LinkState::Stalled]);
+                self.cut(fault, leader, state)
+            }
+            FaultKind::RotateLeaders => {
+                let isolation = Fault { kind: FaultKind::ISOLATION, target: Target::Leader, ..*fault };
+                self.cut(&isolation, leader, LinkState::Cut)?;
+                self.await_slots((leader + 1) % all.len(), 1);
+                let successor = self.leader();
+                self.cut(&isolation, successor, LinkState::Cut)
+            }
+            FaultKind::ResetConnections => {
+                self.disturb_links_of(&targets, LinkFaults { state: LinkState::Cut, ..healthy })?;
+                std::thread::park_timeout(RESET_TIME);
+                self.disturb_links_of(&targets, healthy)
+            }
+            FaultKind::LossyLink { lost_per_mille } => {
+                let lossy = LinkFaults { delay_ms: 20, loss: lost_per_mille / 10, duplication: 20, ..healthy };
+                self.disturb_links_of(&targets, lossy)
+            }
+            FaultKind::GarbledLink { garbled_per_mille } => {
+                self.disturb_links_of(&targets, LinkFaults { corruption: garbled_per_mille / 10, ..healthy })
+            }
+            FaultKind::SlowLink { latency_ms, lost_per_mille, .. } => self
+                .disturb_links_of(&targets, LinkFaults { delay_ms: latency_ms, loss: lost_per_mille / 10, ..healthy }),
+            FaultKind::SlowDisk { commit_ms } => {
+                self.change_shims(&targets, false, |shim| shim.delay_us(1000 * commit_ms as u32 / CALLS_PER_COMMIT))
+            }
+            FaultKind::DiskHangs => {
+                self.change_shims(&targets, false, |shim| shim.delay_us(fault.lasts.as_micros() as u32))
+            }
+            FaultKind::FullDisk { .. } | FaultKind::WritesFail | FaultKind::CrashAtFullDisk => {
+                self.disks_were_full = true;
+                self.change_shims(&targets, true, |shim| shim.full(true))?;
+                if fault.kind == FaultKind::CrashAtFullDisk {
+                    std::thread::park_timeout(DISK_FAULT_TIME);
+                    self.kill(&targets)?;
                 }
                 Ok(())
             }
-            Fault::Hang(target) => {
-                self.target_nodes(target, leader).into_iter().for_each(|node| self.nodes.hang(node, true));
-                Ok(())
-            }
-            Fault::Partition(shape, state) => self.partition(shape, state, leader),
-            Fault::LinkFaults(link_faults) => self.links(|_, _| link_faults),
-            Fault::SlowDisk(target, us) => {
-                let nodes = self.target_nodes(target, leader);
-                nodes.into_iter().try_for_each(|node| self.nodes.shim(node).delay_us(us)).map_err(error_text)
-            }
-            Fault::KillAllAtSlowDisks(us) => {
-                for node in self.target_nodes(FaultTarget::All, leader) {
-                    self.nodes.shim(node).delay_us(us).map_err(error_text)?;
-                }
-                self.kill_all_soon()
-            }
-            Fault::KillAllAtFullDisks => {
-                for node in self.target_nodes(FaultTarget::All, leader) {
-                    self.nodes.may_end(node, true);
-                    self.nodes.shim(node).full(true).map_err(error_text)?;
-                }
-                self.kill_all_soon()
-            }
-            Fault::FailingDisk(target) => {
-                for node in self.target_nodes(target, leader) {
-                    self.nodes.may_end(node, true);
-                    self.nodes.shim(node).syncs_fail(true).map_err(error_text)?;
-                }
-                Ok(())
-            }
-            Fault::FullDisk(target) => {
-                for node in self.target_nodes(target, leader) {
-                    self.nodes.may_end(node, true);
-                    self.nodes.shim(node).full(true).map_err(error_text)?;
-                }
-                Ok(())
-            }
-            Fault::Clocks(ms) => {
-                for node in 0..self.nodes.count() {
-                    let offset = if self.random.percent(50) { ms } else { -ms };
-                    self.nodes.shim(node).wall_ms(offset).map_err(error_text)?;
-                }
-                Ok(())
-            }
-            Fault::KillInTransfer(after_ms) => self.kill_in_transfer(leader, after_ms),
-            Fault::DeposedLeader => self.depose_unnoticed(leader),
-            Fault::Demote(target) => {
-                for node in self.target_nodes(target, leader) {
+            FaultKind::SyncFails => self.change_shims(&targets, true, |shim| shim.syncs_fail(true)),
+            FaultKind::ClockJump { ms } => self.change_shims(&targets, false, |shim| shim.wall_ms(ms)),
+            FaultKind::CrashInTransfer { after_ms } => self.kill_in_transfer(leader, after_ms),
+            FaultKind::DeposedLeader => self.depose_unnoticed(fault, leader),
+            FaultKind::Demote => {
+                for node in targets {
                     // Other faults may prevent the demotion, so the result is ignored.
                     let asked = self.any();
                     self.set_role(asked, node, "learner");
@@ -263,14 +269,34 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Waits briefly for the disk faults to take effect, then kills all nodes, so that they lose
-    /// their unsynced writes. All nodes are suspended before the first is killed. Otherwise a node
-    /// that is killed later could still sync those writes, which would hide the loss.
-    fn kill_all_soon(&mut self) -> Result<(), String> {
-        std::thread::park_timeout(Duration::from_millis(400));
+    /// With `may_end`, the nodes may stop because of the change.
+    fn change_shims(
+        &mut self,
+        nodes: &[usize],
+        may_end: bool,
+        change: impl Fn(&mut Shim) -> std::io::Result<()>,
+    ) -> Result<(), String> {
+        for &node in nodes {
+            if may_end {
+                self.nodes.may_end(node, true);
+            }
+            change(self.nodes.shim(node)).map_err(error_text)?;
+        }
+        Ok(())
+    }
+
+    /// Kills `nodes`, so that they lose their unsynced writes. All are suspended before the first
+    /// is killed. Otherwise one that is killed later could still sync, which would hide the loss.
+    fn kill(&mut self, nodes: &[usize]) -> Result<(), String> {
         self.stopped += self.nodes.reap_exited()?;
-        (0..self.nodes.count()).for_each(|node| self.nodes.hang(node, true));
-        (0..self.nodes.count()).try_for_each(|node| self.nodes.kill(node)).map_err(error_text)
+        nodes.iter().for_each(|node| self.nodes.hang(*node, true));
+        nodes.iter().try_for_each(|node| self.nodes.kill(*node)).map_err(error_text)
+    }
+
+    fn disturb_links_of(&self, nodes: &[usize], link_faults: LinkFaults) -> Result<(), String> {
+        let pairs = nodes.iter().flat_map(|node| (0..self.nodes.count()).map(|other| (*node, other)));
+        let mut links = pairs.filter(|(node, other)| node != other).flat_map(|(a, b)| [(a, b), (b, a)]);
+        links.try_for_each(|(from, to)| self.network.set(from, to, link_faults))
     }
 
     fn links(&self, link_faults: impl Fn(usize, usize) -> LinkFaults) -> Result<(), String> {
@@ -283,27 +309,12 @@ impl<'a> FaultInjector<'a> {
         Ok(())
     }
 
-    fn partition(&self, shape: PartitionShape, state: LinkState, leader: usize) -> Result<(), String> {
-        let count = self.nodes.count();
-        let minority = (count - 1) / 2;
-        // The place of a node, counted from the leader.
-        let place = |node: usize| (node + count - leader) % count;
-        let up = |from: usize, to: usize| {
-            let a = place(from);
-            let b = place(to);
-            match shape {
-                PartitionShape::LeaderInMinority => (a < minority) == (b < minority),
-                PartitionShape::OthersInMinority => (a < count - minority) == (b < count - minority),
-                PartitionShape::Star => a == count - 1 || b == count - 1,
-                PartitionShape::Chain => a.abs_diff(b) == 1,
-                PartitionShape::DeafLeader => b != 0,
-                PartitionShape::MuteLeader => a != 0,
-                PartitionShape::Nothing => false,
-                PartitionShape::Any(bits) => bits >> (a * count + b) & 1 == 1,
-            }
-        };
+    /// Gives the links that `fault` cuts this `state`, and restores all others.
+    fn cut(&self, fault: &Fault, leader: usize, state: LinkState) -> Result<(), String> {
+        let all = Vec::from_iter(0..self.nodes.count());
+        let cut = fault.cut_links(&fault.target.resolve(Some(leader), &all), &all, all.len());
         let down = LinkFaults { state, ..LinkFaults::default() };
-        self.links(|from, to| if up(from, to) { LinkFaults::default() } else { down })
+        self.links(|from, to| if cut.contains(&(from, to)) { down } else { LinkFaults::default() })
     }
 
     fn applied(&self, node: usize) -> Option<u64> {
@@ -313,11 +324,12 @@ impl<'a> FaultInjector<'a> {
     /// Cuts the leader off and suspends it until the others have decided writes without it. It then
     /// wakes up with stale state and still acts as the leader. Without the suspension it would step
     /// down about when its successor is elected, and so would rarely miss a write while it leads.
-    fn depose_unnoticed(&mut self, leader: usize) -> Result<(), String> {
+    fn depose_unnoticed(&mut self, fault: &Fault, leader: usize) -> Result<(), String> {
         // Otherwise all clients would soon wait for the node that hangs, and nobody would write.
         self.load.change_targets(|nodes| nodes.retain(|node| *node != leader));
         self.nodes.hang(leader, true);
-        self.partition(PartitionShape::LeaderInMinority, LinkState::Cut, leader)?;
+        let kind = FaultKind::Partition(Shape::Halves { target_has_majority: false });
+        self.cut(&Fault { kind, target: Target::Leader, ..*fault }, leader, LinkState::Cut)?;
         let in_majority = (leader + self.nodes.count() - 1) % self.nodes.count();
         if self.await_slots(in_majority, MISSED_SLOTS) {
             self.deposed += 1;

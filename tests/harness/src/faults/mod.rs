@@ -31,7 +31,6 @@ pub mod nodes;
 pub mod proxy;
 pub mod report;
 pub mod request;
-pub(crate) mod schedule;
 pub mod shim;
 
 use crate::checker::history::History;
@@ -41,6 +40,7 @@ use crate::workload::{Load, block_on, keys};
 use inject::FaultInjector;
 use network::Network;
 use nodes::Nodes;
+use paxos_simulation::plan::{self, Fault, FaultKind};
 use report::Report;
 use request::Sender;
 use serde_json::json;
@@ -157,13 +157,19 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         let end = Instant::now() + STARTUP_TIMEOUT;
         load.token = Some(auth::enable_auth(&settings.node, &config, &load.http_addresses, end)?);
     }
-    let steps = schedule::schedule(
-        settings.seed,
-        settings.nodes,
-        settings.seconds * 1000,
-        &settings.only,
-        schedule::PossibleFaults { link_faults: network.supports_link_faults(), members: settings.members },
-    );
+    let is_possible = |kind| match kind {
+        FaultKind::LossyLink { .. }
+        | FaultKind::GarbledLink { .. }
+        | FaultKind::SlowLink { .. }
+        | FaultKind::CrashInTransfer { .. } => network.supports_link_faults(),
+        FaultKind::Demote => settings.members,
+        _ => true,
+    };
+    let is_wanted = |fault: &Fault| fault.name().contains(&settings.only);
+    let duration = Duration::from_secs(settings.seconds);
+    let faults = plan::draw_each_kind(&mut Random::new(settings.seed, 0), duration, is_wanted, is_possible);
+    // All nodes must serve again between two faults that do not overlap.
+    let steps = Vec::from_iter(faults.chunk_by(|fault, next| next.at < fault.at + fault.lasts));
     if steps.is_empty() {
         return Err(format!("there is no fault {:?}", settings.only));
     }
@@ -208,11 +214,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     Ok(report)
 }
 
-fn inject_all(
-    settings: &Settings,
-    steps: &[schedule::FaultStep],
-    injector: &mut FaultInjector<'_>,
-) -> Result<(), String> {
+fn inject_all(settings: &Settings, steps: &[&[Fault]], injector: &mut FaultInjector<'_>) -> Result<(), String> {
     let begin = Instant::now();
     let mut injected = Ok(());
     for (number, step) in steps.iter().enumerate() {

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 pub struct Report {
     settings: Settings,
     history: History,
-    stats: BTreeMap<&'static str, FaultStats>,
+    stats: BTreeMap<String, FaultStats>,
     /// Each ballot in which a node was seen to lead.
     ballots: BTreeSet<String>,
     lasted: Time,
@@ -42,7 +42,7 @@ impl Report {
     pub(crate) fn new(
         settings: &Settings,
         history: History,
-        stats: BTreeMap<&'static str, FaultStats>,
+        stats: BTreeMap<String, FaultStats>,
         ballots: BTreeSet<String>,
         lasted: Time,
     ) -> Report {

@@ -6,8 +6,10 @@ use super::{disk, journal, rules, system};
 use crate::random::Random;
 use futures_util::future::LocalBoxFuture;
 use parking_lot::{Mutex, MutexGuard};
+use paxos::StoreOptions;
 use paxos::daemon::serve::{self, DataDirectoryStartPolicy, LocalNodeId, SafetyOverrides, TraceFlags};
 use paxos::daemon::signals::SignalHandler;
+use paxos::server::Config;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::host;
@@ -342,7 +344,18 @@ impl Cluster {
                 let policy = DataDirectoryStartPolicy { requires_init: false, may_repair: true };
                 let overrides = SafetyOverrides { insecure: true, allow_network_disk: true };
                 let trace = TraceFlags::default();
-                serve::run_node_with_signals(signals, options, None, local_node, policy, &trace, overrides).await
+                let store =
+                    StoreOptions { is_auth_open: true, bcrypt_cost: Some(BCRYPT_COST), ..StoreOptions::default() };
+                serve::run_node_with_signals(
+                    signals,
+                    Config { node: options, store },
+                    None,
+                    local_node,
+                    policy,
+                    &trace,
+                    overrides,
+                )
+                .await
             }
         }
     }
@@ -395,8 +408,6 @@ impl Cluster {
         };
         let mut options = options.map_err(|error| error.to_string())?;
         options.memory = Gauge::new(Some(MEMORY_MIB << 20));
-        options.serving.is_auth_open = true;
-        options.serving.bcrypt_cost = Some(BCRYPT_COST);
         Ok((options, local_node))
     }
 }

@@ -25,7 +25,7 @@ pub(super) async fn run(mut client: Client) {
     }
     sleep(CALM_TIME).await;
     let Some(leader) = cluster.leader() else { return };
-    let cut = FaultKind::Cut { outgoing: true, incoming: true, only_one_peer: false };
+    let cut = FaultKind::ISOLATION;
     let kinds =
         [FaultKind::Crash(Moment::Now), FaultKind::PowerCut(Moment::Now), FaultKind::Stop, FaultKind::Pause, cut];
     let kind = *client.random.pick(&kinds);

@@ -61,14 +61,9 @@ async fn restart_during(cluster: &Cluster, fault: &Fault, targets: &[&Member]) {
 /// Keeps `fault` in force at `targets` for as long as it lasts.
 async fn hold_fault(cluster: &Cluster, fault: &Fault, targets: &[&Member]) {
     match fault.kind {
-        FaultKind::Cut { outgoing, incoming, only_one_peer } => {
-            let is_other =
-                |other: &&Member| fault.target == Target::All || targets.iter().all(|it| it.index != other.index);
-            let others = cluster.members.iter().filter(is_other).filter(|it| !only_one_peer || it.is_current());
-            let others = Vec::from_iter(others.take(if only_one_peer { 1 } else { usize::MAX }));
-            let pairs = || targets.iter().flat_map(|target| others.iter().map(|other| (target.index, other.index)));
-            let reversed = pairs().map(|(target, other)| (other, target));
-            let links = Vec::from_iter(pairs().filter(|_| outgoing).chain(reversed.filter(|_| incoming)));
+        FaultKind::Cut { .. } | FaultKind::Partition(_) => {
+            let targets = Vec::from_iter(targets.iter().map(|member| member.index));
+            let links = fault.cut_links(&targets, &current_members(cluster), cluster.members.len());
             cut_during(cluster, &links, sleep(fault.lasts)).await;
         }
         FaultKind::RotateLeaders => rotate_leaders(cluster, fault).await,
@@ -77,17 +72,12 @@ async fn hold_fault(cluster: &Cluster, fault: &Fault, targets: &[&Member]) {
 }
 
 pub(super) fn resolve(cluster: &Cluster, target: Target) -> Vec<&Member> {
-    let leader = cluster.leader().or(cluster.current_members().next());
-    let is_follower = |member: &&Member| leader.is_none_or(|leader| leader.index != member.index);
-    let followers = Vec::from_iter(cluster.current_members().filter(is_follower));
-    let follower = |position: usize| followers.get(position % followers.len().max(1)).copied();
-    match target {
-        Target::Leader => Vec::from_iter(leader),
-        Target::Follower(position) => Vec::from_iter(follower(position).or(leader)),
-        Target::LeaderAndFollower(position) => leader.into_iter().chain(follower(position)).collect(),
-        Target::Machine(index) => vec![&cluster.members[index]],
-        Target::All => cluster.current_members().collect(),
-    }
+    let machines = target.resolve(cluster.leader().map(|leader| leader.index), &current_members(cluster));
+    machines.into_iter().map(|index| &cluster.members[index]).collect()
+}
+
+fn current_members(cluster: &Cluster) -> Vec<usize> {
+    cluster.current_members().map(|member| member.index).collect()
 }
 
 /// Counts `links`, each from one machine to another, as cut or as restored.
@@ -198,6 +188,10 @@ async fn inject_at(cluster: &Cluster, member: &Member, &Fault { kind, lasts, .. 
             let link = Link { lost_per_mille, ..cluster.plan.link };
             degrade_links(cluster, member, link, hold(member, |state| &mut state.lossy_links, lasts)).await;
         }
+        FaultKind::GarbledLink { garbled_per_mille } => {
+            let link = Link { garbled_datagrams_per_mille: garbled_per_mille, ..cluster.plan.link };
+            degrade_links(cluster, member, link, hold(member, |state| &mut state.lossy_links, lasts)).await;
+        }
         FaultKind::SlowLink { latency_ms, bytes_per_second, lost_per_mille } => {
             let latency = Duration::from_millis(latency_ms);
             let link = Link { latency, bytes_per_second, lost_per_mille, ..cluster.plan.link };
@@ -229,7 +223,14 @@ async fn inject_at(cluster: &Cluster, member: &Member, &Fault { kind, lasts, .. 
             let exits = hold(member, |state| &mut state.broken_disks, EXIT_TIME);
             tokio::join!(exits, strike_at_sync(member, SyncFault::Error));
         }
-        FaultKind::Cut { .. } | FaultKind::RotateLeaders => unreachable!("this fault concerns several members at once"),
+        FaultKind::Cut { .. } | FaultKind::Partition(_) | FaultKind::RotateLeaders => {
+            unreachable!("this fault concerns several members at once")
+        }
+        FaultKind::CrashAtFullDisk
+        | FaultKind::CrashInTransfer { .. }
+        | FaultKind::DeposedLeader
+        | FaultKind::ClockJump { .. }
+        | FaultKind::Demote => unreachable!("the plan has the parts of this fault, or leaves it out"),
     }
 }
 

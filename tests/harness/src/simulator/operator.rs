@@ -179,7 +179,7 @@ impl Operator {
     fn draw_fault(&mut self, targets: &[Target]) -> Fault {
         let random = &mut self.client.random;
         let at_ms_max = *random.pick(&[5, 50, 500]);
-        let cut = FaultKind::Cut { outgoing: true, incoming: true, only_one_peer: false };
+        let cut = FaultKind::ISOLATION;
         Fault::new(
             Duration::from_millis(random.below(at_ms_max)),
             Duration::from_millis(random.below(10_000)),

@@ -143,7 +143,7 @@ impl<M: RuntimeMachine> LoopEnvironment<M> {
         for operation in entries.flat_map(Entry::operations) {
             if let Operation::InSession { id, by_node, act: Act::Apply(command), .. } = operation {
                 let reply = if let Some(Done::Applied(it)) = executor.answer(id, *by_node) { Some(it) } else { None };
-                M::count_operations(command, reply, &self.router.health_samples.operations);
+                M::count_operations(command, reply, &self.router.gauges);
             }
         }
     }

@@ -28,7 +28,7 @@ use environment::LoopEnvironment;
 use output_router::{Envelope, OutputRouter};
 use paxos_consensus::identity::Participation;
 use paxos_consensus::kv::Kv;
-use paxos_consensus::node::{CLIENT, Dropped, Node, Ready};
+use paxos_consensus::node::{CLIENT, ClientAnswer, Dropped, Node, Ready};
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::free_space::Report;
 use paxos_consensus::replica::message::Message;
@@ -82,6 +82,9 @@ pub struct ReplicaDriver<M: RuntimeMachine = Kv> {
     /// a command. This is the value that was last shared with the other threads.
     request_constraints: RequestConstraints,
     store_wants_applied: bool,
+    /// The answers to local reads, by request number. They wait until the loop has published the
+    /// state that they show.
+    local_answers: Vec<(u64, ClientAnswer<M>)>,
 }
 
 fn is_learner<M: RuntimeMachine>(state: &State<M>, node: Id) -> bool {
@@ -119,6 +122,7 @@ impl<M: RuntimeMachine> ReplicaDriver<M> {
             space_admission: SpaceAdmission::default(),
             request_constraints: RequestConstraints::default(),
             store_wants_applied: false,
+            local_answers: Vec::new(),
         };
         driver.update_free_space(usage);
         driver
@@ -168,6 +172,7 @@ impl<M: RuntimeMachine> ReplicaDriver<M> {
     /// Shares with the other threads the restrictions that the applied state puts on client
     /// requests, such as the maximum size of a command. Does nothing if they are unchanged.
     fn publish_request_constraints(&mut self) {
+        M::update_gauges(self.applied(), &self.router.gauges);
         let request_constraints = M::request_constraints(self.applied());
         if std::mem::replace(&mut self.request_constraints, request_constraints) != request_constraints {
             self.router.health_samples.set_request_constraints(request_constraints);
@@ -310,6 +315,7 @@ impl<M: RuntimeMachine> ReplicaDriver<M> {
 
     /// Sends the messages that the node releases, and returns its next job for the disk, if any.
     pub fn next_disk_job(&mut self, now: Instant) -> Option<DiskJob<M>> {
+        self.router.clients().send_answers(std::mem::take(&mut self.local_answers), now);
         let can_lead = self.can_lead();
         if let Some(flow) = &mut self.environment.flow {
             let probes = flow.due_probes(self.node.replica(), self.node.state(), self.node.stored(), can_lead, now);

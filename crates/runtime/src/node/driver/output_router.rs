@@ -5,7 +5,7 @@ use super::space_credit::SpaceCredit;
 use crate::MessageOf;
 use crate::machine::RuntimeMachine;
 use crate::memory::Gauge;
-use crate::node::LeaseChannels;
+use crate::node::SideChannels;
 use crate::node::flow::{AddressedMessages, Links, SharedOutboundFilter};
 use crate::node::health::health_samples::HealthSamples;
 use crate::node::health::round_trips::RoundTripTracker;
@@ -58,8 +58,8 @@ pub trait Peers<M: RuntimeMachine = Kv>: Send + Sync + 'static {
         None
     }
 
-    /// Returns the channels for messages about leases. By default, they reach no peer.
-    fn lease_channels(&self) -> Arc<LeaseChannels> {
+    /// Returns the channels for the program's messages. By default, they reach no peer.
+    fn side_channels(&self) -> Arc<SideChannels> {
         Arc::default()
     }
 
@@ -67,10 +67,9 @@ pub trait Peers<M: RuntimeMachine = Kv>: Send + Sync + 'static {
     /// order with the large messages to that node.
     fn send_probe(&self, _dst: Id, _body: Vec<u8>) {}
 
-    /// Sends `body` to node `dst`, ahead of the queued messages. `body` encodes either a lease
-    /// renewal that a node forwards to the leader, or the leader's answer. Returns false if nothing
-    /// is sent, for example because the peer does not support forwarded renewals.
-    fn send_delegation(&self, _dst: Id, _body: Vec<u8>) -> bool {
+    /// Sends `body`, a side frame, to node `dst`, ahead of the queued messages. Returns false if
+    /// nothing is sent.
+    fn send_ahead(&self, _dst: Id, _body: Vec<u8>) -> bool {
         false
     }
 }
@@ -78,6 +77,7 @@ pub trait Peers<M: RuntimeMachine = Kv>: Send + Sync + 'static {
 /// Sends the node's messages to peers and clients. The loop and the disk thread share it.
 pub struct OutputRouter<M: RuntimeMachine = Kv> {
     pub(crate) id: Id,
+    pub(crate) gauges: Arc<M::Gauges>,
     pub(crate) peers: Arc<dyn Peers<M>>,
     pub(in crate::node) outbound: SharedOutboundFilter<M>,
     pub(crate) memory: Gauge,
@@ -114,6 +114,7 @@ impl<M: RuntimeMachine> OutputRouter<M> {
             health_samples,
             keepalive: Default::default(),
             space_credit: Default::default(),
+            gauges: Default::default(),
         }
     }
 

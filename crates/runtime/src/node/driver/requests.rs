@@ -40,6 +40,9 @@ impl<M: RuntimeMachine> ReplicaDriver<M> {
             self.space_admission.admitted_since_tick += value_bytes as u64;
             return;
         };
+        if matches!(answer, ClientAnswer::Outcome(Outcome::Answer { .. } | Outcome::Passed { .. })) {
+            return self.local_answers.push((number, answer));
+        }
         // Each API checks the limits itself, and names the one that is exceeded.
         if matches!(answer, ClientAnswer::Outcome(Outcome::Refused(_)))
             && self.node.participation() != Participation::Excluded

@@ -4,11 +4,10 @@
 use super::probe::{Micros, NodeLoad, PeerRole, Probe};
 use crate::node::health::health_samples::{LinkMeasurements, duration_as_ms};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
-use crate::node::side_frame::SideFrame;
+use crate::node::side_frame::{SideFrame, encode_probe};
 use parking_lot::Mutex;
 use parking_lot::MutexGuard;
 use paxos_consensus::identity::Position;
-use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::preference::{LogPosition, LogReport};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -312,7 +311,7 @@ impl Links {
     /// If the frame `body` from `peer` is a probe (a periodic measurement frame), updates the
     /// link's measurements with it and returns true. Returns false for any other frame.
     pub fn try_handle_probe_frame(&self, peer: Id, body: &[u8], now: Instant) -> bool {
-        let Some(SideFrame::Probe(probe)) = SideFrame::<Kv>::decode(body) else { return false };
+        let Some(SideFrame::Probe(probe)) = SideFrame::decode(body) else { return false };
         self.record_probe(peer, probe, now);
         true
     }
@@ -358,7 +357,7 @@ impl Links {
         readers
             .map(|(peer, link)| {
                 let probe = link.build_outgoing_probe(stamp, load, report_for(link.log_position()), now);
-                (*peer, SideFrame::<Kv>::Probe(Probe { position, ..probe }).encode())
+                (*peer, encode_probe(&Probe { position, ..probe }))
             })
             .collect()
     }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::host::now;
-use crate::node::side_frame::SideFrame;
+use crate::node::side_frame::encode_probe;
 use catch_up::CatchUpTransfer;
 use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::client_requests::{Client, PendingRead, ReadStage};
@@ -89,7 +89,7 @@ fn extreme_values_in_a_probe_cause_no_overflow() {
     let load = NodeLoad { sync: longest, round: longest, backlog: longest, budget: u32::MAX, ..NodeLoad::default() };
     for (stamp, echo, bandwidth) in [(0, u64::MAX, 0), (u64::MAX, 0, u32::MAX), (u64::MAX, pair.stamp, 0)] {
         let probe = Probe { stamp, echo, echo_age: longest, bandwidth, load, ..Probe::default() };
-        let probe = SideFrame::<Kv>::Probe(probe).encode();
+        let probe = encode_probe(&probe);
         assert!(!pair.links.try_handle_probe_frame(1.into(), &probe[..probe.len() - 1], pair.conditions.now));
         assert!(pair.links.try_handle_probe_frame(1.into(), &probe, pair.conditions.now));
         pair.tick(false, false);

@@ -7,7 +7,7 @@ pub use super::retention::EarlyCompaction;
 use super::retention::RetentionMonitor;
 use super::timeouts::Timeouts;
 use crate::host::now;
-use crate::machine::{OperationCounts, RequestConstraints};
+use crate::machine::RequestConstraints;
 use crate::node::driver::space_credit::SpaceCredit;
 use crate::node::kept_log::SnapshotFailure;
 use crate::node::requests::waiter::WriteQueues;
@@ -70,7 +70,6 @@ pub struct HealthSamples {
     pub disagreement: AtomicCell<Option<Slot>>,
     /// The peers that are silent although this node expects messages from them.
     pub silent_peers: watch::Sender<Vec<Id>>,
-    pub operations: OperationCounts,
     pub write_queues: WriteQueues,
     /// Whether the node has just started, and is about to record its disk ID in the replicated log.
     pub(crate) is_registering: watch::Sender<bool>,

@@ -7,7 +7,6 @@ use crate::node::channels::Status;
 use crate::telemetry::group;
 use metrics::gauge;
 use paxos_consensus::replica::settings::Settings;
-use paxos_store::Mvcc;
 use serde::{Deserialize, Serialize};
 
 /// How much of a shared limit is in use. Both numbers have the same unit.
@@ -35,15 +34,10 @@ impl LimitUse {
 /// The size of the current keys in the units of each limit on disk space.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct KeyBytes {
-    state_bytes: u64,
-    etcd_bytes: u64,
-}
-
-impl KeyBytes {
-    /// Measures the current keys of `store`.
-    pub fn of(store: &Mvcc) -> KeyBytes {
-        KeyBytes { state_bytes: store.current_keys_disk_bytes(), etcd_bytes: store.current_keys_etcd_bytes() }
-    }
+    /// In the units of [`RuntimeMachine::state_bytes`](crate::machine::RuntimeMachine::state_bytes).
+    pub state_bytes: u64,
+    /// In the units of `--quota-backend-bytes`.
+    pub etcd_bytes: u64,
 }
 
 /// Returns the limits that every node has, by name. `settings` are the cluster's settings, and

@@ -4,7 +4,6 @@
 
 pub(crate) mod applied_state;
 pub(crate) mod barrier;
-pub(crate) mod delegation;
 pub(crate) mod pending_requests;
 mod shedding;
 pub(crate) mod waiter;

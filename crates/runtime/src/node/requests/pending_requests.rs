@@ -645,12 +645,7 @@ impl<M: RuntimeMachine> PendingRequests<M> {
                 && let Some(waiting) = table.remove(number)
             {
                 table.record_timeout(number, &waiting, now);
-                let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
-                let _ = waiting.client.send(if waiting.admitted_at.is_some() {
-                    ClientAnswer::Interrupted
-                } else {
-                    refused
-                });
+                let _ = waiting.client.send(ClientAnswer::at_deadline(waiting.admitted_at.is_some()));
             }
         }
     }

@@ -4,8 +4,6 @@
 //! store is as full as its original. The pages that the data really takes have a higher limit of
 //! their own: see [`super::budget`].
 
-use paxos_store::Mvcc;
-
 /// The smallest quota, in bytes. Smaller values are raised to it.
 const QUOTA_BYTES_MIN: u64 = (8 << 20) / 10 * 9;
 /// The limit on real pages is this multiple of the quota. A record takes up to 2.1 times its size
@@ -60,13 +58,10 @@ impl EtcdQuota {
         }
     }
 
-    /// Returns how much history the quota has space for beside the keys of `store`, in the units of
-    /// [`Mvcc::history_bytes`]. Even a full store keeps a little, for its watchers.
-    pub fn history_bytes_max(self, store: &Mvcc) -> u64 {
-        let left = (self.0 / 100 * HISTORY_FILL_PERCENT).saturating_sub(store.current_keys_etcd_bytes());
-        let etcd_bytes = left.max(self.0 / 32);
-        let ratio = store.history_bytes().max(1) as f64 / store.history_etcd_bytes().max(1) as f64;
-        (etcd_bytes as f64 * ratio) as u64
+    /// Returns how much history the quota has space for beside keys of `used` bytes. Even a full
+    /// store keeps a little, for its watchers.
+    pub fn history_bytes_max(self, used: u64) -> u64 {
+        (self.0 / 100 * HISTORY_FILL_PERCENT).saturating_sub(used).max(self.0 / 32)
     }
 }
 

@@ -4,5 +4,5 @@ pub(crate) mod budget;
 pub(crate) mod estimates;
 pub(crate) mod etcd_quota;
 pub(crate) mod full_disk;
+pub(crate) mod item_pages;
 pub(crate) mod reserve;
-pub(crate) mod restore_size;

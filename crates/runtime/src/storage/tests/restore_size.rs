@@ -1,8 +1,9 @@
 //! Tests that a store fills its pages, and that the check before a restore counts them correctly.
 
 use super::mvcc::put;
+use crate::storage::Store;
 use crate::storage::disk::DiskStore;
-use crate::storage::{RestoreSizeCounter, Store, snapshot_page_bytes};
+use paxos::restore_size::{RestoreSizeCounter, snapshot_page_bytes};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::durable::Durable;
 use paxos_store::{KeyRange, Mvcc};

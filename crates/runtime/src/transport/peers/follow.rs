@@ -72,6 +72,7 @@ pub(crate) async fn follow_cluster_settings<M: RuntimeMachine>(
         let addresses = known.borrow_and_update().addresses(&book);
         queues.iter().for_each(|queues| queues.update_peers(&addresses));
         let changed = tokio::select! {
+            biased;
             changed = log.changed() => changed,
             changed = known.changed() => changed,
         };
@@ -154,7 +155,7 @@ pub(crate) async fn keep_identity_record_updated(peer_disk_ids: Arc<PeerDiskIds>
     loop {
         let mut saves_positions = false;
         tokio::select! {
-            () = peer_disk_ids.save_requested.notified() => {}
+            biased;
             _ = intervals.tick() => {
                 listened = listened.saturating_add(IDENTITY_UPDATE_INTERVAL);
                 if listened.as_millis().is_multiple_of(OTHER_CLUSTER_SILENCE_BEFORE_RESUME.as_millis()) {
@@ -174,6 +175,7 @@ pub(crate) async fn keep_identity_record_updated(peer_disk_ids: Arc<PeerDiskIds>
                 }
                 saves_positions = listened.as_millis().is_multiple_of(POSITIONS_SAVE_INTERVAL.as_millis());
             }
+            () = peer_disk_ids.save_requested.notified() => {}
         }
         let task_pins = peer_disk_ids.clone();
         // Save on a blocking thread, since the disk may hang. If the disk is full, the save is

@@ -9,8 +9,8 @@ use super::direct_writer::{DirectWriteProgress, DirectWriter, StreamOwner};
 use crate::identity::address_book::AddressBook;
 use crate::memory::Gauge;
 use crate::memory::shares;
-use crate::node::LeaseChannels;
 use crate::node::Links;
+use crate::node::SideChannels;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{count_and_log_dropped, count_dropped};
 use crate::tls::MaybeTlsWriteHalf;
@@ -74,8 +74,8 @@ struct PeerQueue {
     urgent: UrgentQueue,
 }
 
-/// The queue for urgent frames, which are sent ahead of ordinary messages. They carry lease
-/// renewals that are forwarded to the leader, and their outcomes (`node/requests/delegation.rs`).
+/// The queue for urgent frames, which are sent ahead of ordinary messages. They carry the
+/// program's messages on `Lane::Forward`.
 /// The queue is `Some` only while this node is connected to a peer that supports such frames.
 type UrgentQueue = Arc<Mutex<Option<mpsc::Sender<EncodedMessage>>>>;
 
@@ -97,7 +97,7 @@ pub struct PeerQueues {
     queues: Arc<RwLock<BTreeMap<Id, (String, PeerQueue)>>>,
     start_task: Arc<StartSenderTask>,
     pub(crate) links: Arc<Links>,
-    pub(crate) lease_channels: Arc<LeaseChannels>,
+    pub(crate) side_channels: Arc<SideChannels>,
 }
 
 impl PeerQueues {
@@ -115,7 +115,7 @@ impl PeerQueues {
             queues: Arc::default(),
             start_task: Arc::new(start_task),
             links: Arc::default(),
-            lease_channels: Arc::default(),
+            side_channels: Arc::default(),
         };
         queues.update_peers(&book.addresses);
         queues
@@ -190,7 +190,7 @@ pub(crate) struct PeerQueueReceiver {
     pub(crate) connected_address: ConnectedAddress,
     urgent: UrgentQueue,
     pub(crate) links: Arc<Links>,
-    pub(crate) lease_channels: Arc<LeaseChannels>,
+    pub(crate) side_channels: Arc<SideChannels>,
 }
 
 /// At most this many messages wait for one peer.
@@ -205,14 +205,14 @@ const URGENT_BYTES_BUDGET: usize = 1 << 20;
 
 impl PeerQueue {
     fn new(all: &PeerQueues, peer: u64) -> (PeerQueue, PeerQueueReceiver) {
-        let PeerQueues { node, memory, links, lease_channels, .. } = all.clone();
+        let PeerQueues { node, memory, links, side_channels, .. } = all.clone();
         let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let gauge = crate::telemetry::metrics::peer_queue_bytes_gauge(node, peer);
         let queued = Arc::new(QueuedBytes { bytes: 0.into(), gauge });
         let writer = Arc::new(DirectWriter::default());
         let connected_address = ConnectedAddress::default();
         let urgent = UrgentQueue::default();
-        let end = PeerQueueReceiver { receiver, writer, queued, connected_address, urgent, links, lease_channels };
+        let end = PeerQueueReceiver { receiver, writer, queued, connected_address, urgent, links, side_channels };
         let queued = end.queued.clone();
         let writer = end.writer.clone();
         let connected_address = end.connected_address.clone();

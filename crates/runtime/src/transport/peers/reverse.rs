@@ -1,12 +1,12 @@
-//! Sends messages about leases against the direction of a connection.
+//! Sends a program's messages against the direction of a connection.
 //!
 //! A node sends the replica's messages on the connections that it has made. There, a large value
-//! can hold up everything behind it for seconds, and a lease can be shorter than that. The other
-//! direction of each connection carries nothing else. So a node sends those messages on the
-//! connection that the receiver has made.
+//! can hold up everything behind it for seconds. The other direction of each connection carries
+//! nothing else. So a node sends messages that cannot wait on the connection that the receiver has
+//! made.
 
-use crate::node::LeaseChannels;
-use crate::node::side_frame::{LEASE_MESSAGE_BYTES_MAX, SideFrame};
+use crate::node::SideChannels;
+use crate::node::side_frame::{Lane, SIDE_MESSAGE_BYTES_MAX, SideFrame};
 use crate::telemetry::group;
 use crate::tls::{MaybeTlsReadHalf, MaybeTlsWriteHalf};
 use crate::wire::codec::{self, Seal};
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 /// The approximate number of bytes of queued frames that are combined into one write.
 const WRITE_BATCH_BYTES: usize = 32 << 10;
 
-impl LeaseChannels {
+impl SideChannels {
     /// Writes the frames for `peer` to `stream`, the connection that it has made. Returns when the
     /// connection breaks, or a newer one replaces it.
     pub(crate) async fn write_frames(&self, peer: Id, stream: &mut MaybeTlsWriteHalf, seal: Seal) -> io::Result<()> {
@@ -51,18 +51,16 @@ impl LeaseChannels {
             if let Err(error) = stream.fill_buf().await {
                 return error;
             }
-            let body = match read_frame(&mut stream, seal, LEASE_MESSAGE_BYTES_MAX).await {
+            let body = match read_frame(&mut stream, seal, SIDE_MESSAGE_BYTES_MAX).await {
                 Ok(body) => body,
                 Err(error) => return error,
             };
             received_bytes.increment(body.len() as u64);
-            let Some::<SideFrame>(SideFrame::Lease(message)) = SideFrame::decode(&body) else {
-                return io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    "the peer has sent a frame that is not about leases",
-                );
-            };
-            self.deliver(peer, message);
+            let is_taken = matches!(SideFrame::decode(&body), Some(SideFrame::Program(Lane::Reverse, payload))
+                if self.deliver(peer, Lane::Reverse, payload));
+            if !is_taken {
+                return io::Error::new(io::ErrorKind::InvalidData, "the peer has sent a malformed side message");
+            }
         }
     }
 }

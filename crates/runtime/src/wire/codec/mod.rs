@@ -6,7 +6,7 @@
 use crate::Msg;
 use crate::machine::RuntimeMachine;
 use crate::machine::sizes;
-use crate::machine::sizes::BYTES_PER_DECODED_ELEMENT;
+use crate::machine::sizes::{BYTES_PER_DECODED_ELEMENT, COMMAND_BYTES_MAX};
 use crate::node::Envelope;
 use crate::storage::identity::StoreId;
 use paxos_consensus::encoding::{self, Bounds};
@@ -15,7 +15,6 @@ use paxos_consensus::replica::acceptor::VOTES_BYTES_MAX;
 use paxos_consensus::replica::free_space::Report;
 use paxos_consensus::replica::message::MessageOf;
 use paxos_consensus::replica::settings::WINDOW_MAX;
-use paxos_store::limits::COMMAND_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 /// An encoded message that is cheap to clone. This is `Bytes` and not `Arc<[u8]>`, because

@@ -45,10 +45,10 @@ impl<S: StateMachine> RetainedState<S> {
             .unwrap_or(&state.executor)
     }
 
-    /// Answers a local read from the retained state, or a local barrier if there is no `query`.
-    /// Returns `None` if the replica must answer it.
+    /// Answers a local read from the newest state, or a local barrier if there is no `query`.
+    /// Returns `None` if the process has yet to confirm that its state is not too old.
     pub fn answer(&self, state: &State<S>, query: Option<&S::Query>) -> Option<OutcomeOf<S>> {
-        let is_waiting = self.has_served_local_reads && !state.gateway.current;
-        is_waiting.then(|| outcome_of_read(self.latest_state(state), query))
+        let is_confirmed = self.has_served_local_reads || state.gateway.current;
+        is_confirmed.then(|| outcome_of_read(self.latest_state(state), query))
     }
 }

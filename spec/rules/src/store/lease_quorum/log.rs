@@ -187,6 +187,22 @@ impl Log {
         voted.map(|decided| (decided.slot, decided.entry.clone())).collect()
     }
 
+    /// Returns the slots of the entries after entry `after`, up to entry `last`.
+    pub(super) fn slots(&self, after: usize, last: usize) -> impl Iterator<Item = (Slot, Entry<Command>)> {
+        self.0.iter().take(last + 1).skip(after + 1).flat_map(|decided| {
+            let no_ops = (decided.slot + 1..decided.state.applied).map(|slot| (slot, Entry::Noop));
+            no_ops.chain([(decided.slot, decided.entry.clone())])
+        })
+    }
+
+    /// Decides a change of members that changes nothing, and completes it.
+    pub(super) fn repeat_members(&mut self) {
+        let settings = self.settings();
+        let members = settings.latest().members.clone().into_iter().collect();
+        self.decide_act(Change::Completion, Act::ChangeMembers { based_on: settings.since, members }, 0);
+        self.decide_act(Change::Completion, Act::ExpireUnused(0), 0);
+    }
+
     pub(super) fn decide(&mut self, change: Change, votes: u8, scope: &LeaseQuorumScope) {
         let settings = self.settings();
         let act = match change {

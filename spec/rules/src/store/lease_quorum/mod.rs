@@ -29,6 +29,8 @@ pub const RENEWED: &str = "sometimes a renewal in memory is acknowledged";
 pub const RENEWED_BY_NEW_MEMBERS: &str = "sometimes a later membership renews in memory";
 /// A witness: the lease expires before it is marked.
 pub const EXPIRES_UNMARKED: &str = "sometimes one node's timer ends the unmarked lease";
+/// A witness: the lease expires a TTL after its serial number was closed.
+pub const EXPIRES_CLOSED: &str = "sometimes a lease expires without consent";
 
 /// A kind of step that a scope allows. Time, deliveries, consents and expiries are always allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +58,8 @@ pub enum Move {
     /// A node hears how much time all the others have left, in their answers to its request for
     /// consent.
     HearTimes,
+    /// Node 0 asks some nodes for consent, and proposes what it concludes.
+    Conclude,
 }
 
 /// The bounds of one search.

@@ -7,8 +7,18 @@ use crate::ensure;
 use crate::scopes::space::Check;
 use paxos_consensus::replica::message::Act;
 use paxos_store::FOLLOWER_DELAY_MS;
-use paxos_store::lease_quorum::{Tally, Verdict};
+use paxos_store::lease_quorum::{Tally, Verdict, VoterAnswer};
 use std::sync::Arc;
+
+/// What keeps happening, between any two steps of time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Disturbance {
+    Nothing,
+    /// All voters but one restart.
+    Restarts,
+    /// The members change, and the nodes cannot tell whether the voters have.
+    Changes,
+}
 
 /// Lets all nodes catch up, and loses the renewal in flight. Then checks both futures: the holder
 /// is dead, or it renews again.
@@ -22,11 +32,10 @@ pub(super) fn check(world: &World, scope: &LeaseQuorumScope) -> Check {
     }
     catch_up(&mut world, scope);
     let voters = scope.memberships[world.log.count(Change::Members)];
-    ends_in_time(world.clone(), voters, voters.len(), scope)?;
-    if voters.len() >= 3 {
-        for down in voters {
-            let running = Vec::from_iter(voters.iter().copied().filter(|node| node != down));
-            ends_in_time(world.clone(), &running, voters.len(), scope)?;
+    for down in voters.iter().filter(|_| voters.len() >= 3).map(Some).chain([None]) {
+        let running = Vec::from_iter(voters.iter().copied().filter(|node| Some(node) != down));
+        for disturbance in [Disturbance::Nothing, Disturbance::Restarts, Disturbance::Changes] {
+            ends_in_time(world.clone(), &running, voters, disturbance, scope)?;
         }
     }
     if world.log.is_holder_allowed() { returns_to_memory(world, voters, scope) } else { Ok(()) }
@@ -40,20 +49,47 @@ fn catch_up(world: &mut World, scope: &LeaseQuorumScope) {
 }
 
 /// Checks that the `running` voters agree on the expiry in time, even if none of them leads.
-fn ends_in_time(mut world: World, running: &[usize], voters: usize, scope: &LeaseQuorumScope) -> Check {
-    let steps = (TTL_MS + FOLLOWER_DELAY_MS).div_ceil(scope.step_ms());
+fn ends_in_time(
+    mut world: World,
+    running: &[usize],
+    voters: &[usize],
+    disturbance: Disturbance,
+    scope: &LeaseQuorumScope,
+) -> Check {
+    let ttls = if disturbance == Disturbance::Nothing { 1 } else { 2 };
+    let steps = ttls * (TTL_MS + FOLLOWER_DELAY_MS).div_ceil(scope.step_ms());
     for _ in 0..steps {
+        if disturbance == Disturbance::Changes {
+            world.log.repeat_members();
+            running.iter().for_each(|node| world.install_snapshot(*node, scope));
+            catch_up(&mut world, scope);
+        }
         running.iter().for_each(|node| world.tick(*node, scope.step_ms(), true, scope));
+        if disturbance == Disturbance::Restarts {
+            running[1..].iter().for_each(|node| world.restart(*node, world.log.last(), scope));
+            catch_up(&mut world, scope);
+        }
         for asker in running {
             let Some(question) = world.nodes[*asker].voter.due(false).pop() else { continue };
-            let mut tally = Tally::new(question.clone(), voters);
-            running.iter().for_each(|node| tally.record(*node, world.ask(*node, &question)));
+            let mut tally = Tally::new(question.clone(), voters.len());
+            voters
+                .iter()
+                .filter(|node| !running.contains(node))
+                .for_each(|node| tally.record(*node, VoterAnswer::default()));
+            // The asker's own answer comes first, and a node counts none after the round is settled.
+            for node in [asker].into_iter().chain(running.iter().filter(|node| *node != asker)) {
+                let answer = world.ask(*node, &question);
+                if !tally.is_settled() {
+                    tally.record(*node, answer);
+                }
+            }
             if !Arc::make_mut(&mut world.nodes[*asker].voter).conclude(&tally).is_empty() {
                 return Ok(());
             }
+            world.tick(*asker, 0, true, scope);
         }
     }
-    Err(format!("if no more renewals come, nodes {running:?} have not agreed on the expiry {steps} steps later"))
+    Err(format!("without renewals, nodes {running:?} have not ended the lease {steps} steps later ({disturbance:?})"))
 }
 
 /// Checks that all voters renew in memory again, after one renewal and what that makes them log.

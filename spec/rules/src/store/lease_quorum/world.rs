@@ -1,7 +1,7 @@
 //! The nodes, the messages between them, and the checker's account of the lease.
 
 use super::log::{self, Change, LEASE, Log, TTL_MS};
-use super::{EXPIRES, EXPIRES_UNMARKED, LeaseQuorumScope, Move, RENEWED, RENEWED_BY_NEW_MEMBERS};
+use super::{EXPIRES, EXPIRES_CLOSED, EXPIRES_UNMARKED, LeaseQuorumScope, Move, RENEWED, RENEWED_BY_NEW_MEMBERS};
 use crate::ensure;
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, salted};
@@ -32,6 +32,8 @@ pub(super) enum Step {
     Revert(usize, usize),
     StaleTick(usize),
     HearTimes(usize),
+    /// The field has the nodes that answer, one bit for each.
+    Conclude(u8),
     SendRenewal,
     DeliverRenewal(usize),
     CountRenewal,
@@ -40,6 +42,10 @@ pub(super) enum Step {
     CountConsents,
     /// The timer for unmarked leases runs out at a node.
     OwnTimer(usize),
+}
+
+fn nodes_in(set: u8) -> Vec<usize> {
+    (0..8).filter(|node| set >> node & 1 == 1).collect()
 }
 
 impl fmt::Display for Step {
@@ -52,8 +58,7 @@ impl fmt::Display for Step {
             Step::Absence(node) => write!(f, "time passes while node {node} is cut off"),
             Step::Decide(change, ALL_NODES) => write!(f, "an entry is decided: {change:?}"),
             Step::Decide(change, votes) => {
-                let nodes = Vec::from_iter((0..8).filter(|node| votes >> node & 1 == 1));
-                write!(f, "the votes of nodes {nodes:?} decide an entry: {change:?}")
+                write!(f, "the votes of nodes {:?} decide an entry: {change:?}", nodes_in(votes))
             }
             Step::Apply(node) => write!(f, "node {node} applies the next entry"),
             Step::Snapshot(node) => write!(f, "node {node} installs a snapshot of the newest state"),
@@ -61,6 +66,7 @@ impl fmt::Display for Step {
             Step::Revert(node, entries) => write!(f, "a full disk takes node {node} back to {entries} entries"),
             Step::StaleTick(node) => write!(f, "the timers of node {node} tick with its previous state"),
             Step::HearTimes(node) => write!(f, "node {node} hears how much time the others have left"),
+            Step::Conclude(nodes) => write!(f, "node 0 asks nodes {:?} for consent, and concludes", nodes_in(nodes)),
             Step::SendRenewal => write!(f, "the holder sends a renewal"),
             Step::DeliverRenewal(node) => write!(f, "node {node} gets the renewal"),
             Step::CountRenewal => write!(f, "the answers to the renewal arrive"),
@@ -76,6 +82,8 @@ pub(super) struct Node {
     pub(super) voter: Arc<LeaseVoter>,
     /// The last entry that the node has applied.
     applied: usize,
+    /// The entry of its last snapshot. Its log has only later ones.
+    snapshot: usize,
     /// The entry that its first read barrier after a start waits for, or 0 once that has passed.
     barrier: usize,
     /// Its answer to the current renewal, if it has renewed. A refusal is like a lost question.
@@ -203,11 +211,12 @@ impl World {
             }
             Move::StaleTick => nodes.filter(|(_, last)| *last > 0).map(|(node, _)| Step::StaleTick(node)).collect(),
             Move::HearTimes => nodes.map(|(node, _)| Step::HearTimes(node)).collect(),
+            Move::Conclude if exists => self.log.quorums().into_iter().chain([1]).map(Step::Conclude).collect(),
             Move::Silence if exists => vec![Step::Time(false)],
             Move::Outage if exists => vec![Step::Outage(true), Step::Outage(false)],
             Move::Election if exists => vec![Step::Outage(false)],
             Move::Absence if exists => nodes.map(|(node, _)| Step::Absence(node)).collect(),
-            Move::Silence | Move::Outage | Move::Election | Move::Absence => Vec::new(),
+            Move::Silence | Move::Outage | Move::Election | Move::Absence | Move::Conclude => Vec::new(),
         }
     }
 
@@ -230,19 +239,16 @@ impl World {
             Step::Absence(node) => self.pass_time_without(node, scope),
             Step::Outage(knows_leader) => self.suffer_outage(knows_leader, scope),
             Step::Decide(change, votes) => self.decide(change, votes, scope)?,
-            Step::Apply(node) => self.move_replica(node, self.nodes[node].applied + 1, scope),
-            Step::Snapshot(node) => self.move_replica(node, self.log.last(), scope),
+            Step::Apply(node) => self.apply_next_entry(node, scope)?,
+            Step::Snapshot(node) => self.install_snapshot(node, scope),
             Step::Revert(node, applied) => self.move_replica(node, applied, scope),
-            Step::Restart(node, applied) => {
-                self.nodes[node].voter = Arc::default();
-                self.nodes[node].barrier = self.log.last();
-                self.move_replica(node, applied, scope);
-            }
+            Step::Restart(node, applied) => self.restart(node, applied, scope),
             Step::StaleTick(node) => {
                 let Node { voter, applied, .. } = &mut self.nodes[node];
                 Arc::make_mut(voter).tick(scope.tick(0, None), self.log.state(*applied - 1));
             }
             Step::HearTimes(node) => return Ok(self.hear_times(node)),
+            Step::Conclude(nodes) => self.conclude(nodes, scope, findings)?,
             Step::SendRenewal => self.send_renewal(),
             Step::DeliverRenewal(node) => return Ok(self.deliver_renewal(node, scope)),
             Step::CountRenewal => return self.count_renewal(scope, findings),
@@ -256,6 +262,9 @@ impl World {
     /// Runs a tick at `node`. With `has_signs`, a read barrier has passed, unless the node lags
     /// behind what was decided before it started.
     pub(super) fn tick(&mut self, node: usize, elapsed_ms: u64, has_signs: bool, scope: &LeaseQuorumScope) {
+        if self.nodes[node].voter.has_missed_change(self.log.state(self.nodes[node].applied)) {
+            self.with_view(node, LeaseVoter::notice);
+        }
         let Node { voter, applied, barrier, .. } = &mut self.nodes[node];
         let state = self.log.state(*applied);
         let has_passed = has_signs && *applied >= *barrier;
@@ -304,6 +313,30 @@ impl World {
         self.tick_if_prompt(node, scope);
     }
 
+    fn apply_next_entry(&mut self, node: usize, scope: &LeaseQuorumScope) -> Check {
+        let Node { voter, applied, snapshot, .. } = self.nodes[node].clone();
+        self.move_replica(node, applied + 1, scope);
+        let keeps_voters = snapshot == 0 && scope.memberships.iter().all(|voters| *voters == scope.memberships[0]);
+        if let Some(lease) = self.log.lease()
+            && keeps_voters
+        {
+            let [before, after] = [&voter, &self.nodes[node].voter].map(|voter| voter.remaining_ms(LEASE, lease));
+            ensure!(after <= before, "node {node} gives the lease more time, although the voters are the same");
+        }
+        Ok(())
+    }
+
+    pub(super) fn install_snapshot(&mut self, node: usize, scope: &LeaseQuorumScope) {
+        self.nodes[node].snapshot = self.log.last();
+        self.move_replica(node, self.log.last(), scope);
+    }
+
+    pub(super) fn restart(&mut self, node: usize, applied: usize, scope: &LeaseQuorumScope) {
+        self.nodes[node].voter = Arc::default();
+        self.nodes[node].barrier = self.log.last();
+        self.move_replica(node, applied, scope);
+    }
+
     pub(super) fn decide(&mut self, change: Change, votes: u8, scope: &LeaseQuorumScope) -> Check {
         let before = self.log.lease();
         self.log.decide(change, votes, scope);
@@ -327,10 +360,18 @@ impl World {
     }
 
     pub(super) fn ask(&mut self, node: usize, question: &Question) -> VoterAnswer {
-        let Node { voter, applied, .. } = &mut self.nodes[node];
-        let log = &self.log.votes_of(node, *applied);
-        let view = ReplicaView { node, participation: Participation::Full, state: self.log.state(*applied), log };
-        Arc::make_mut(voter).answer(question, view)
+        self.with_view(node, |voter, view| voter.answer(question, view))
+    }
+
+    fn with_view<T>(&mut self, node: usize, call: impl FnOnce(&mut LeaseVoter, ReplicaView<'_>) -> T) -> T {
+        let Node { voter, applied, snapshot, .. } = &mut self.nodes[node];
+        let state = self.log.state(*applied);
+        let mut log = self.log.votes_of(node, *applied);
+        // Nothing else reads the applied entries, and adding them is slow.
+        if voter.has_missed_change(state) {
+            log.extend(self.log.slots(*snapshot, *applied));
+        }
+        call(Arc::make_mut(voter), ReplicaView { node, participation: Participation::Full, state, log: &log })
     }
 
     /// Counts the answers that `answer_of` picks. Each arrives twice.
@@ -406,6 +447,17 @@ impl World {
         }
         Arc::make_mut(&mut self.nodes[node].voter).conclude(&tally);
         true
+    }
+
+    fn conclude(&mut self, nodes: u8, scope: &LeaseQuorumScope, findings: &mut Findings) -> Check {
+        let question = self.consent_question();
+        let mut tally = Tally::new(question.clone(), self.nodes.len());
+        nodes_in(nodes).into_iter().for_each(|node| tally.record(node, self.ask(node, &question)));
+        let concluded = Arc::make_mut(&mut self.nodes[0].voter).conclude(&tally).pop();
+        self.tick_if_prompt(0, scope);
+        let Some(Expiry { serial, .. }) = concluded else { return Ok(()) };
+        findings.seen.extend(tally.agreed_expiries().is_empty().then_some(EXPIRES_CLOSED));
+        self.decide(Change::Expiry(serial), ALL_NODES, scope)
     }
 
     /// A node may have consented in several memberships, but only one of its answers counts. So

@@ -28,8 +28,10 @@ impl Hash for Chosen {
 }
 
 impl Chosen {
-    pub(super) fn new() -> Chosen {
-        Chosen { states: vec![Arc::default()], read_floors: BTreeMap::new() }
+    /// No node has a state before `first`.
+    pub(super) fn beginning_with(first: &Executor<Mvcc>) -> Chosen {
+        let first = Arc::new(first.clone());
+        Chosen { states: vec![first.clone(); first.applied as usize + 1], read_floors: BTreeMap::new() }
     }
 
     pub(super) fn latest(&self) -> &Arc<Executor<Mvcc>> {

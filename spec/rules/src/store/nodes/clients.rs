@@ -1,6 +1,6 @@
 //! Sends requests to nodes, and checks their answers against the chosen log.
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Detail};
 use super::disk::VALUE_BYTES;
 use super::host::Host;
 use super::step::Ask;
@@ -90,6 +90,15 @@ pub(super) fn put_number(operation: &Operation<Command>) -> Option<u64> {
     if let Operation::InSession { act, .. } = operation { number_of_act(act) } else { None }
 }
 
+fn describe(answer: &ClientAnswer<Mvcc>) -> &'static str {
+    match answer {
+        ClientAnswer::Full => "refused for lack of space",
+        ClientAnswer::Outcome(Outcome::Refused(_)) => "refused",
+        ClientAnswer::Interrupted | ClientAnswer::Outcome(Outcome::Unknown(_)) => "the outcome is unknown",
+        ClientAnswer::Outcome(Outcome::Done(_) | Outcome::Passed { .. } | Outcome::Answer { .. }) => "done",
+    }
+}
+
 impl Cluster {
     pub(super) fn user(&self) -> Caller {
         let has_users = self.chosen.latest().machine.users().are_enforced();
@@ -156,7 +165,7 @@ impl Cluster {
         self.submit(at, request, None);
     }
 
-    pub(super) fn submit(&mut self, at: usize, request: StoreRequest, purpose: Option<Purpose>) {
+    pub(in crate::store) fn submit(&mut self, at: usize, request: StoreRequest, purpose: Option<Purpose>) {
         let is_local = matches!(request, Request::LocalRead(_) | Request::LocalBarrier);
         let floor = if is_local { self.clients.shown[at] } else { self.chosen.latest().applied };
         let Host { node, environment, waiting, last_request, .. } = &mut self.hosts[at];
@@ -168,10 +177,14 @@ impl Cluster {
         let answer =
             node.on_request(AdmittedRequest { number, timeout_ms: TIMEOUT_MS, request }, lacks_memory, environment);
         let has_space = node.free_bytes() > 2 * VALUE_BYTES as u64 && !lacks_memory;
+        let has_restarted = !node.state().gateway.current;
+        let must_answer = is_local && self.hosts[at].has_served_reads;
+        self.require(!must_answer || answer.is_some(), || format!("a local read at node {at} waits for its disk"));
         self.check_steps(at);
         if let Some(answer) = answer {
             self.witness(witness::VALUE_REFUSED, answer == ClientAnswer::Full && has_space);
-            self.witness(witness::RETAINED_READ, matches!(answer, ClientAnswer::Outcome(Outcome::Answer { .. })));
+            let is_read = matches!(answer, ClientAnswer::Outcome(Outcome::Answer { .. }));
+            self.witness(witness::RETAINED_READ, is_read && has_restarted);
             self.take_answer(at, number, &answer);
         }
     }
@@ -179,6 +192,10 @@ impl Cluster {
     /// Checks the answer of node `at` to its request `number`. A request is answered only once.
     pub(super) fn take_answer(&mut self, at: usize, number: u64, answer: &ClientAnswer<Mvcc>) {
         let Some(waiting) = self.hosts[at].waiting.remove(&number) else { return };
+        self.answers.iter_mut().for_each(|answers| answers.push((at, number, answer.clone())));
+        if self.setup.detail != Detail::Nothing {
+            self.findings.answers.push(format!("node {at} answers request {number}: {}", describe(answer)));
+        }
         let put = number_of_request(&waiting.request);
         let is_chosen = put.is_some_and(|put| self.clients.chosen_puts.contains(&put));
         let is_done = match answer {

@@ -2,39 +2,41 @@
 
 use super::chosen::Chosen;
 use super::clients::Clients;
-use super::disk::{Disk, VALUE_BYTES};
+use super::disk::{Disk, UNLIMITED_CREDIT, VALUE_BYTES};
 use super::goals::{Goal, Survivor};
 use super::host::{ALL_NODES, Host, NodeSet};
 use super::leases::LeaseAccounts;
 use super::step::{Ask, Group, Route, Step, members};
-use super::witness;
-use crate::scopes::coarse::Coarse;
-use crate::scopes::identity::Findings;
-use crate::scopes::space::salted;
+use super::{ALL_RULES, witness};
+use crate::scopes::coarse::{Coarse, CoarseScope};
+use crate::scopes::identity::{Event, Findings};
+use crate::scopes::space::{SpaceModel, salted};
 use paxos_consensus::identity::Participation;
-use paxos_consensus::node::{ClientAnswer, DiskJobEnd, Dropped, Ready, Released};
+use paxos_consensus::node::{ClientAnswer, DiskJobEnd, Dropped, Node, Ready, Released};
 use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::free_space::Report;
 use paxos_consensus::replica::inputs::RuntimeMeasurements;
 use paxos_consensus::replica::message::{Message, MessageOf};
 use paxos_consensus::replica::{Options, Replica, Timer};
-use paxos_store::Mvcc;
 use paxos_store::delegation::Ticket;
 use paxos_store::lease_quorum::{Question, VoterAnswer};
+use paxos_store::{Mvcc, NEWEST_LEVEL};
 use std::collections::VecDeque;
+use std::hash::{Hash, Hasher};
 use std::mem::take;
 use std::sync::Arc;
 
 /// A group counts as idle after this many resend ticks.
 const TICKS: usize = 3;
 /// Nodes that take more than this many steps in a row are assumed never to stop.
-const STEPS_MAX: usize = 5000;
+pub(in crate::store) const STEPS_MAX: usize = 5000;
 /// How much later a timer is due again if the node has dropped it.
 const DROPPED_TIMER_DELAY_MS: u64 = 100;
 
 /// What is fixed in a cluster.
 #[derive(Clone, Debug)]
-pub(super) struct Setup {
+pub struct Setup {
     pub(super) nodes: usize,
     pub(super) options: Options,
     /// Whether batches and rounds of reads overlap, as they do on slow links.
@@ -43,27 +45,39 @@ pub(super) struct Setup {
     /// The number of values that fit on the last node's disk, if it is small.
     pub(super) small_disk: Option<usize>,
     pub(super) goal: Goal,
+    pub(super) detail: Detail,
+}
+
+/// How much of a cluster the Explorer shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Detail {
+    Nothing,
+    /// The findings of each step have its messages and answers.
+    Events,
+    /// In addition, each message, commit and flush is a step that can be chosen.
+    SingleSteps,
 }
 
 #[derive(Clone, Debug, Hash)]
-pub(super) enum Frame {
+pub(in crate::store) enum Frame {
     Paxos(MessageOf<Mvcc>, Report),
     Question(Ticket, Question),
     Answer(Ticket, VoterAnswer),
 }
 
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Envelope {
-    pub(super) from: usize,
-    pub(super) to: usize,
-    pub(super) frame: Frame,
+pub(in crate::store) struct Envelope {
+    pub(in crate::store) from: usize,
+    pub(in crate::store) to: usize,
+    pub(in crate::store) frame: Frame,
 }
 
+/// The nodes, their network, and what the checks remember.
 #[derive(Clone, Debug)]
-pub(super) struct Cluster {
+pub struct Cluster {
     pub(super) setup: Arc<Setup>,
-    pub(super) hosts: Vec<Host>,
-    pub(super) network: VecDeque<Envelope>,
+    pub(in crate::store) hosts: Vec<Host>,
+    pub(in crate::store) network: VecDeque<Envelope>,
     /// The time in milliseconds. All clocks agree.
     pub(super) now: u64,
     restarts: u64,
@@ -71,8 +85,10 @@ pub(super) struct Cluster {
     pub(super) clients: Clients,
     pub(super) leases: LeaseAccounts,
     pub(super) survivor: Survivor,
+    /// The answers of the nodes, with the node and the request's number, if a caller takes them.
+    pub(in crate::store) answers: Option<Vec<(usize, u64, ClientAnswer<Mvcc>)>>,
     /// The results of checking the current step so far.
-    pub(super) findings: Findings,
+    pub(in crate::store) findings: Findings,
 }
 
 impl Envelope {
@@ -105,30 +121,38 @@ impl Coarse for Cluster {
 
     /// A scope puts the property of its goal in this place.
     fn properties() -> Vec<&'static str> {
-        vec![Goal::Nothing.property()]
+        vec![ALL_RULES]
     }
 
     fn new(setups: &[Setup]) -> Cluster {
-        let [setup] = setups else { panic!("one setup describes all hosts") };
-        let start =
-            |node: usize| Host::start(node.into(), setup.replica(), Disk::new(node, setup), setup.overlaps, 0, 0);
-        Cluster {
-            setup: setup.clone().into(),
-            hosts: (0..setup.nodes).map(start).collect(),
-            network: VecDeque::new(),
-            now: 0,
-            restarts: 0,
-            chosen: Chosen::new(),
-            clients: Clients::new(setup.nodes),
-            leases: LeaseAccounts::default(),
-            survivor: Survivor::default(),
-            findings: Findings::default(),
-        }
+        let setup = &setups[0];
+        let founder = |node: usize| (setup.replica(), Durable::of_initial_member_at(7 << node << 40, NEWEST_LEVEL));
+        Cluster::start(setup.clone(), (0..setup.nodes).map(founder).collect())
     }
 
     fn apply(&mut self, step: &Step) -> Findings {
         self.take(step);
+        self.witness(ALL_RULES, self.setup.detail != Detail::Nothing);
         take(&mut self.findings)
+    }
+
+    fn free_steps(&self) -> Vec<Step> {
+        let mut steps = Vec::new();
+        if self.setup.detail == Detail::SingleSteps {
+            self.hosts.iter().enumerate().for_each(|(at, host)| host.list_work(at, &mut steps));
+            let mut routes = Vec::new();
+            for route in self.network.iter().map(Envelope::route) {
+                if !routes.contains(&route) {
+                    routes.push(route);
+                }
+            }
+            steps.extend(routes.into_iter().flat_map(|route| [Step::Deliver(route), Step::Lose(route)]));
+        }
+        steps
+    }
+
+    fn model(scope: &CoarseScope<Self>) -> SpaceModel {
+        scope.model()
     }
 
     fn check_recovery(&self, _: &[usize]) -> Findings {
@@ -140,7 +164,7 @@ impl Coarse for Cluster {
     }
 
     fn salted(&self, salt: u64) -> u64 {
-        salted(salt, &(&self.hosts, &self.network, self.now, &self.chosen, &self.clients, &self.leases, &self.survivor))
+        salted(salt, self)
     }
 
     fn show(&self) -> String {
@@ -148,10 +172,56 @@ impl Coarse for Cluster {
     }
 }
 
+impl Hash for Cluster {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (&self.hosts, &self.network, self.now, &self.chosen, &self.clients, &self.leases, &self.survivor).hash(hasher);
+    }
+}
+
 impl Cluster {
+    fn start(setup: Setup, nodes: Vec<(Replica<Mvcc>, Durable<Mvcc>)>) -> Cluster {
+        let start = |(node, (replica, stored)): (usize, _)| {
+            Host::start(node.into(), replica, Disk::new(node, stored, &setup), setup.overlaps, 0, 0)
+        };
+        let hosts = Vec::from_iter(nodes.into_iter().enumerate().map(start));
+        Cluster {
+            network: VecDeque::new(),
+            now: 0,
+            restarts: 0,
+            chosen: Chosen::beginning_with(&hosts[0].node.state().executor),
+            clients: Clients::new(setup.nodes),
+            leases: LeaseAccounts::default(),
+            survivor: Survivor::default(),
+            answers: None,
+            findings: Findings::default(),
+            setup: setup.into(),
+            hosts,
+        }
+    }
+
+    /// Starts these nodes on large disks, for a caller that has its own clients. It must take the
+    /// `answers`.
+    pub(in crate::store) fn of_nodes(nodes: Vec<(Replica<Mvcc>, Durable<Mvcc>)>) -> Cluster {
+        let setup = Setup {
+            nodes: nodes.len(),
+            options: nodes[0].0.options.clone(),
+            overlaps: false,
+            credit_bytes: UNLIMITED_CREDIT,
+            small_disk: None,
+            goal: Goal::Nothing,
+            detail: Detail::Nothing,
+        };
+        Cluster { answers: Some(Vec::new()), ..Cluster::start(setup, nodes) }
+    }
+
+    /// The node with the number `at`.
+    pub fn node(&self, at: usize) -> &Node<Mvcc> {
+        &self.hosts[at].node
+    }
+
     pub(super) fn require(&mut self, holds: bool, why: impl FnOnce() -> String) {
         if !holds {
-            self.findings.violated.entry(self.setup.goal.property()).or_insert_with(why);
+            self.findings.violated.entry(ALL_RULES).or_insert_with(why);
         }
     }
 
@@ -159,7 +229,7 @@ impl Cluster {
         self.findings.seen.extend(is_reached.then_some(name));
     }
 
-    pub(super) fn take(&mut self, step: &Step) {
+    pub(in crate::store) fn take(&mut self, step: &Step) {
         match *step {
             Step::Ask(at, ref ask) => self.ask(at, ask),
             Step::Deliver(route) => self.remove_message(route).into_iter().for_each(|it| self.deliver(it)),
@@ -171,6 +241,12 @@ impl Cluster {
             }
             Step::Lose(route) => drop(self.remove_message(route)),
             Step::DeliverOwn(at) => _ = self.deliver_own(at),
+            Step::TimeOut(at) => {
+                if let Some(&number) = self.hosts[at].waiting.keys().next() {
+                    self.witness(witness::TIMED_OUT, true);
+                    self.take_answer(at, number, &ClientAnswer::at_deadline(true));
+                }
+            }
             Step::Fire(at, ref timer) => self.fire(at, timer),
             Step::Poll(at) => _ = self.poll(at, false),
             Step::Probe(at) => _ = self.poll(at, true),
@@ -192,7 +268,7 @@ impl Cluster {
                 );
                 self.check_steps(at);
             }
-            Step::Restart(at) => self.restart(at),
+            Step::Restart(at) => self.restart(at, self.setup.replica()),
             Step::Fill(at) => self.hosts[at].disk.fill(),
             Step::FailWrites(at, fails) => self.hosts[at].disk.fails_writes = fails,
             Step::Free(at) => self.hosts[at].disk.give_ample_space(),
@@ -217,6 +293,9 @@ impl Cluster {
     }
 
     fn deliver(&mut self, Envelope { from, to, frame }: Envelope) {
+        if self.setup.detail != Detail::Nothing {
+            self.findings.events.push(Event::Message([from, to]));
+        }
         match frame {
             Frame::Paxos(message, report) => {
                 let Host { node, environment, .. } = &mut self.hosts[to];
@@ -304,11 +383,10 @@ impl Cluster {
         node.set_options(if is_tight { Options { window_bytes_max: 1, tail_bytes: 0, ..usual } } else { usual });
     }
 
-    fn restart(&mut self, at: usize) {
+    pub(in crate::store) fn restart(&mut self, at: usize, replica: Replica<Mvcc>) {
         self.restarts += 1;
         let disk = self.hosts[at].disk.clone();
-        self.hosts[at] =
-            Host::start(at.into(), self.setup.replica(), disk, self.setup.overlaps, self.now, self.restarts);
+        self.hosts[at] = Host::start(at.into(), replica, disk, self.setup.overlaps, self.now, self.restarts);
         self.clients.last_done[at] = 0;
         self.check_steps(at);
         if at == 0 {
@@ -344,7 +422,7 @@ impl Cluster {
     }
 
     /// Does what node `at` can do without its peers and timers. Returns whether there was anything.
-    pub(super) fn work_alone(&mut self, at: usize) -> bool {
+    pub(in crate::store) fn work_alone(&mut self, at: usize) -> bool {
         let mut has_worked = false;
         while self.complete(at) || self.finish_job(at) || self.poll(at, false) || self.deliver_own(at) {
             has_worked = true;
@@ -352,38 +430,40 @@ impl Cluster {
         has_worked
     }
 
-    /// Delivers the messages within `group` in order, and fires a flush timer whenever none is
-    /// left.
-    fn settle(&mut self, group: NodeSet) {
+    /// Returns the next step of an exchange within `group`: the oldest message arrives or is lost.
+    /// If none is left, a flush timer fires.
+    pub(in crate::store) fn next_in_exchange(&self, group: Group) -> Option<Step> {
+        let Some(route) = self.network.front().map(Envelope::route) else {
+            return Some(Step::Fire(self.hosts.iter().position(|host| host.is_due(&Timer::Flush))?, Timer::Flush));
+        };
+        let arrives = node_set(group) >> route.from & node_set(group) >> route.to & 1 == 1;
+        Some(if arrives { Step::Deliver(route) } else { Step::Lose(route) })
+    }
+
+    fn settle(&mut self, group: Group) {
         (0..self.hosts.len()).for_each(|at| _ = self.work_alone(at));
         for _ in 0..STEPS_MAX {
-            if !self.findings.violated.is_empty() {
-                return;
-            } else if let Some(envelope) = self.network.pop_front() {
-                let to = envelope.to;
-                if group >> envelope.from & group >> to & 1 == 1 {
-                    self.deliver(envelope);
-                    self.work_alone(to);
-                }
-            } else if let Some(at) = self.hosts.iter().position(|host| host.is_due(&Timer::Flush)) {
-                self.fire(at, &Timer::Flush);
-                self.work_alone(at);
-            } else {
-                return;
-            }
+            let Some(step) = self.next_in_exchange(group).filter(|_| self.findings.violated.is_empty()) else { return };
+            self.take(&step);
+            self.work_alone(step.node());
         }
         self.require(false, || "the nodes never stop sending".into());
     }
 
-    fn among(&mut self, group: Group, step: &Step) {
-        self.hosts.iter_mut().for_each(|host| host.environment.reachable = node_set(group));
-        self.take(step);
-        self.settle(node_set(group));
-        self.hosts.iter_mut().for_each(|host| host.environment.reachable = ALL_NODES);
+    /// Lets the nodes repeat their messages only to `group`, or with `None` to all.
+    pub(in crate::store) fn set_reachable(&mut self, group: Option<Group>) {
+        self.hosts.iter_mut().for_each(|host| host.environment.reachable = group.map_or(ALL_NODES, node_set));
     }
 
-    pub(super) fn run(&mut self, group: Group) {
-        self.settle(node_set(group));
+    fn among(&mut self, group: Group, step: &Step) {
+        self.set_reachable(Some(group));
+        self.take(step);
+        self.settle(group);
+        self.set_reachable(None);
+    }
+
+    pub(in crate::store) fn run(&mut self, group: Group) {
+        self.settle(group);
         for at in (0..TICKS).flat_map(|_| members(group)) {
             // No time passes here, so this is the only chance of a flush that was dropped.
             self.fire(at, &Timer::Flush);
@@ -391,7 +471,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn elect(&mut self, group: Group) {
+    pub(in crate::store) fn elect(&mut self, group: Group) {
         let Some(candidate) = members(group).next() else { return };
         // A rival's ballot may be higher at first.
         for _ in 0..3 {

@@ -10,7 +10,7 @@ use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::free_space::{FreeSpace, GrantedSpaceCredit};
-use paxos_store::{KeyRange, Mvcc, NEWEST_LEVEL};
+use paxos_store::{KeyRange, Mvcc};
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -18,6 +18,8 @@ pub(super) const VALUE_BYTES: usize = 1000;
 /// A credit in bytes that covers two values, but not three. The reserve can keep that promise.
 pub(super) const SMALL_CREDIT: u64 = 2900;
 pub(super) const AMPLE_CREDIT: u64 = 1 << 20;
+/// Stands for a disk that reserves no space, so that its node's credit has no limit.
+pub(super) const UNLIMITED_CREDIT: u64 = u64::MAX;
 /// The number of values that fit into the reserve. The last one stands for all other entries.
 const RESERVE: usize = 3;
 /// More values than any run writes.
@@ -32,8 +34,8 @@ enum Reserve {
 }
 
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Disk {
-    pub(super) stored: Arc<Durable<Mvcc>>,
+pub(in crate::store) struct Disk {
+    pub(in crate::store) stored: Arc<Durable<Mvcc>>,
     pub(super) grant: GrantedSpaceCredit,
     /// The number of further values that fit.
     free: usize,
@@ -55,9 +57,7 @@ fn values_in(durable: &Durable<Mvcc>) -> usize {
 }
 
 impl Disk {
-    /// The disk with which `node` bootstraps.
-    pub(super) fn new(node: usize, setup: &Setup) -> Disk {
-        let stored = Durable::of_initial_member_at(7 << node << 40, NEWEST_LEVEL);
+    pub(super) fn new(node: usize, stored: Durable<Mvcc>, setup: &Setup) -> Disk {
         let values_max = if node + 1 == setup.nodes { setup.small_disk } else { None };
         Disk {
             stored: stored.into(),
@@ -155,7 +155,7 @@ impl DataDirectory<Mvcc> for Disk {
     fn free_space(&mut self) -> Option<FreeSpace> {
         let held = if self.reserve == Reserve::Held && !self.is_filled { self.credit_bytes } else { 0 };
         let held_max = if self.reserve == Reserve::Missing { 0 } else { self.credit_bytes };
-        Some(FreeSpace { held, held_max, free: held, is_tight: held == 0 })
+        (self.credit_bytes != UNLIMITED_CREDIT).then_some(FreeSpace { held, held_max, free: held, is_tight: held == 0 })
     }
 
     fn set_grant(&mut self, grant: GrantedSpaceCredit) {

@@ -32,7 +32,7 @@ pub(super) enum Goal {
 impl Goal {
     pub(super) const fn property(self) -> &'static str {
         match self {
-            Goal::Nothing => "runs-keep-all-rules",
+            Goal::Nothing => super::ALL_RULES,
             Goal::DeleteIsAnswered | Goal::SmallDiskVotes => "delete-is-answered",
             Goal::RecoveryKeepsServed => "recovery-keeps-served",
         }

@@ -3,6 +3,7 @@
 use super::clients::Waiting;
 use super::disk::Disk;
 use super::leases::Round;
+use super::step::Step;
 use crate::properties::inputs::proposals_beyond_credit;
 use paxos_consensus::node::{self, Completion, DiskJob, Environment, InputOf, Node};
 use paxos_consensus::replica::ballot::Slot;
@@ -26,18 +27,18 @@ pub(super) type NodeSet = u8;
 pub(super) const ALL_NODES: NodeSet = NodeSet::MAX;
 
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Host {
-    pub(super) node: Node<Mvcc>,
-    pub(super) environment: HostEnvironment,
-    pub(super) disk: Disk,
+pub(in crate::store) struct Host {
+    pub(in crate::store) node: Node<Mvcc>,
+    pub(in crate::store) environment: HostEnvironment,
+    pub(in crate::store) disk: Disk,
     pub(super) job: Option<DiskJob<Mvcc>>,
     pub(super) completion: Option<Completion<Mvcc>>,
     /// The requests that the node has taken and not answered, by their numbers.
     pub(super) waiting: BTreeMap<u64, Waiting>,
-    pub(super) last_request: u64,
+    pub(in crate::store) last_request: u64,
     /// Whether this process has answered a read.
     pub(super) has_served_reads: bool,
-    pub(super) leases: LeaseDriver,
+    pub(in crate::store) leases: LeaseDriver,
     pub(super) voter: LeaseVoter,
     pub(super) leases_ticked_at: u64,
     pub(super) tickets: ForwardedLeaseRenewals<()>,
@@ -46,11 +47,11 @@ pub(super) struct Host {
 
 /// The timers and measurements of a node. It also notes the node's steps for the checks.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct HostEnvironment {
+pub(in crate::store) struct HostEnvironment {
     id: Id,
     pub(super) now: u64,
     /// When each timer is due, in milliseconds.
-    pub(super) timers: BTreeMap<Timer, u64>,
+    pub(in crate::store) timers: BTreeMap<Timer, u64>,
     /// The peers to which the node repeats its messages.
     pub(super) reachable: NodeSet,
     /// Whether the node begins batches and rounds of reads while others are in flight.
@@ -118,8 +119,17 @@ impl Host {
         }
     }
 
-    pub(super) fn leads(&self) -> bool {
+    pub(in crate::store) fn leads(&self) -> bool {
         matches!(self.node.state().role, Role::Leading(_))
+    }
+
+    /// Adds to `steps` those that this host, number `at`, can take without an input.
+    pub(super) fn list_work(&self, at: usize, steps: &mut Vec<Step>) {
+        steps.extend(self.job.is_some().then_some(Step::FinishJob(at)));
+        steps.extend(self.completion.is_some().then_some(Step::Complete(at)));
+        steps.extend((self.node.has_outputs() && !self.node.awaits_disk()).then_some(Step::Poll(at)));
+        steps.extend((self.node.own_messages().len() > 0).then_some(Step::DeliverOwn(at)));
+        steps.extend(self.is_due(&Timer::Flush).then_some(Step::Fire(at, Timer::Flush)));
     }
 
     pub(super) fn is_due(&self, timer: &Timer) -> bool {

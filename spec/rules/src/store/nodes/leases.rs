@@ -5,6 +5,7 @@ use super::clients::StoreRequest;
 use super::cluster::{Cluster, Envelope, Frame};
 use super::host::Host;
 use super::witness;
+use paxos_consensus::node::Node;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::message::{Act, Entry, Operation};
 use paxos_store::delegation::Ticket;
@@ -36,6 +37,8 @@ pub(super) struct LeaseAccounts {
     renewed_at: BTreeMap<(usize, u64), u64>,
     /// The serial numbers to whose expiry each node has consented.
     consents: BTreeSet<(usize, u64)>,
+    /// The highest floor that each node has told.
+    floors: BTreeMap<usize, u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Hash)]
@@ -61,6 +64,11 @@ fn revokes(entry: &Entry<Command>, id: LeaseId) -> bool {
     })
 }
 
+fn view_of(at: usize, node: &Node<Mvcc>) -> ReplicaView<'_> {
+    let state = node.state();
+    ReplicaView { node: at, participation: node.participation(), state: &state.executor, log: &state.durable.log }
+}
+
 impl Cluster {
     pub(super) fn tick_leases(&mut self, at: usize) {
         let Host { node, environment, leases, voter, leases_ticked_at, .. } = &mut self.hosts[at];
@@ -72,6 +80,9 @@ impl Cluster {
             allowance_ms: if is_slow { 1500 } else { 0 },
             round_trip_ms: if is_slow { 100 } else { 0 },
         };
+        if voter.has_missed_change(node.applied()) {
+            voter.notice(view_of(at, node));
+        }
         let mut tasks = leases.tick_timers(tick, node.applied());
         tasks.extend(leases.tick_voter(voter, tick, node.applied()));
         tasks.into_iter().for_each(|task| self.carry_out(at, task));
@@ -101,14 +112,7 @@ impl Cluster {
 
     pub(super) fn answer_question(&mut self, at: usize, question: &Question) -> VoterAnswer {
         let Host { node, voter, .. } = &mut self.hosts[at];
-        let state = node.state();
-        let view = ReplicaView {
-            node: at,
-            participation: node.participation(),
-            state: &state.executor,
-            log: &state.durable.log,
-        };
-        let answer = voter.answer(question, view);
+        let answer = voter.answer(question, view_of(at, node));
         for (index, verdict) in answer.verdicts.iter().enumerate() {
             match (question, verdict) {
                 (Question::Renew { leases, .. }, Verdict::Renewed(lease)) => {
@@ -120,14 +124,20 @@ impl Cluster {
                 _ => {}
             }
         }
+        let floor = self.leases.floors.entry(at).or_default();
+        *floor = answer.floor.unwrap_or(0).max(*floor);
         answer
+    }
+
+    /// Whether node `at` has promised not to renew `serial` in memory.
+    fn refuses(&self, at: usize, serial: u64) -> bool {
+        self.leases.consents.contains(&(at, serial)) || self.leases.floors.get(&at) >= Some(&serial)
     }
 
     fn check_renewal(&mut self, at: usize, id: LeaseId, Lease { serial, .. }: Lease) {
         let renewed = self.leases.serials.get(&serial).map(|serial| serial.id);
         self.require(renewed == Some(id), || format!("node {at} answers for lease {id} with lease {renewed:?}"));
-        let has_consented = self.leases.consents.contains(&(at, serial));
-        self.require(!has_consented, || format!("node {at} renews lease {id} after it has consented to its expiry"));
+        self.require(!self.refuses(at, serial), || format!("node {at} renews lease {id}, against its promise"));
         self.leases.renewed_at.insert((at, serial), self.now);
     }
 
@@ -184,13 +194,12 @@ impl Cluster {
         let Maintenance::Expire(expiries) = &**command else { return };
         self.witness(witness::AGREED_EXPIRY, true);
         for &Expiry { lease, serial } in expiries {
-            let consenting =
-                self.leases.consents.iter().filter(|(_, it)| *it == serial).map(|(node, _)| Id::from(*node));
-            let consenting = BTreeSet::from_iter(consenting);
+            let refusing = (0..self.hosts.len()).filter(|at| self.refuses(*at, serial));
+            let refusing = BTreeSet::from_iter(refusing.map(Id::from));
             let mut memberships = self.chosen.since(0).iter().rev().filter_map(|state| state.settings.as_ref());
-            let has_quorum = memberships.any(|settings| settings.latest().is_majority(&consenting));
+            let has_quorum = memberships.any(|settings| settings.latest().is_majority(&refusing));
             self.require(has_quorum, || {
-                format!("the expiry of lease {lease} is proposed without the consent of a quorum")
+                format!("the expiry of lease {lease} is proposed while a quorum may still renew it")
             });
         }
     }

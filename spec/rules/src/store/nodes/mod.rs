@@ -3,7 +3,8 @@
 //!
 //! The cluster supplies only what a process does: a clock, timers, a network and disks. Everything
 //! that happens to it is a `Step`, so scripts, faults and clients are data. The same checks judge
-//! every step, in the exhaustive scopes and in random runs.
+//! every step, in the exhaustive scopes and in random runs. The scopes of
+//! [`replicated`](super::replicated) and `lost_majority` add their own clients and checks to it.
 //!
 //! | file | job |
 //! |---|---|
@@ -20,20 +21,26 @@
 
 mod chosen;
 mod clients;
-mod cluster;
+pub(super) mod cluster;
 mod disk;
 mod goals;
 mod host;
 mod leases;
 mod random;
 mod scopes;
-mod step;
+pub(super) mod step;
 
+pub use cluster::{Cluster, Setup};
 pub use random::{WITNESSES, walk};
-pub use scopes::SCOPES;
+pub use scopes::{NodesScope, SCOPES, find, of_single_steps};
+pub use step::Step;
+
+/// The property that every step of a cluster must keep.
+pub(super) const ALL_RULES: &str = "runs-keep-all-rules";
 
 /// What some run of a scope must reach.
-mod witness {
+pub(super) mod witness {
+    pub(super) const TIMED_OUT: &str = "sometimes a request times out behind a slow disk";
     pub(super) const HELD_SPACE_USED: &str = "sometimes a value is stored in the space that was held back";
     pub(super) const VALUE_DROPPED: &str = "sometimes the leader drops a value for lack of credit";
     pub(super) const VALUE_REFUSED: &str = "sometimes a node with space refuses a value for which no quorum has any";
@@ -42,7 +49,7 @@ mod witness {
     pub(super) const STEP_UNDONE: &str = "sometimes a step is undone for lack of space";
     pub(super) const IN_MEMORY: &str = "sometimes a full node installs a snapshot without saving it";
     pub(super) const LEAN: &str = "sometimes a save fits only without its decided entries";
-    pub(super) const BY_SNAPSHOT: &str = "sometimes a node catches up by a snapshot";
+    pub(crate) const BY_SNAPSHOT: &str = "sometimes a node catches up by a snapshot";
     pub(super) const ONLY_VOTED: &str = "sometimes a served write is stored only as a vote";
     pub(super) const ONLY_LEARNED: &str = "sometimes only the last save of a clean stop keeps a served write";
     pub(super) const OVERRULED: &str = "sometimes a served write has overruled a stored vote";

@@ -7,7 +7,7 @@
 //! expire.
 
 use super::clients::TIMEOUT_MS;
-use super::cluster::{Cluster, Envelope, Setup};
+use super::cluster::{Cluster, Detail, Envelope, Setup};
 use super::disk::{AMPLE_CREDIT, SMALL_CREDIT};
 use super::goals::{Goal, KEYS};
 use super::host::NodeSet;
@@ -17,15 +17,16 @@ use crate::engine::{NO_PANIC, Random};
 use crate::scopes::coarse::{Coarse, caught, story};
 use crate::scopes::combinations::{COMBINATIONS, Draw, Walked, describe_shortening, measurements, time_limit};
 use crate::scopes::shortening::shorten;
+use paxos_consensus::replica::Options;
 use paxos_consensus::replica::configuration::Role;
-use paxos_consensus::replica::{Options, Timer};
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 use std::mem::take;
 use std::time::Duration;
 
 /// What some run must reach. Without that, passing runs would show too little.
-pub const WITNESSES: [&str; 14] = [
+pub const WITNESSES: [&str; 15] = [
+    witness::TIMED_OUT,
     witness::CHOSEN_TWICE,
     witness::HELD_SPACE_USED,
     witness::VALUE_DROPPED,
@@ -213,7 +214,15 @@ fn draw_setup(random: &mut Random) -> Setup {
     };
     let nodes = random.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5]);
     let credit_bytes = random.pick(&[SMALL_CREDIT, AMPLE_CREDIT]);
-    Setup { nodes, options, overlaps: random.one_in(2), credit_bytes, small_disk: None, goal: Goal::Nothing }
+    Setup {
+        nodes,
+        options,
+        overlaps: random.one_in(2),
+        credit_bytes,
+        small_disk: None,
+        goal: Goal::Nothing,
+        detail: Detail::Nothing,
+    }
 }
 
 impl Phase {
@@ -344,6 +353,9 @@ impl Run {
             }
             let overdue = host.rounds.values().filter(|round| round.sent_at + ROUND_MS < self.cluster.now);
             agenda.extend(overdue.map(|_| Step::GiveUp(at)));
+            let is_overdue =
+                host.waiting.values().next().is_some_and(|it| it.sent_at + 2 * ROUND_MS < self.cluster.now);
+            agenda.extend((is_overdue && self.phase.slow_disks >> at & 1 == 1).then_some(Step::TimeOut(at)));
             if host.node.free_bytes() == 0 && self.random.one_in(2) {
                 agenda.push(Step::Probe(at));
             }
@@ -380,12 +392,11 @@ impl Run {
         let hosts = &self.cluster.hosts;
         for (at, host) in hosts.iter().enumerate().filter(|(at, _)| self.phase.runs(*at)) {
             let is_slow = self.phase.slow_disks >> at & 1 == 1 && !self.random.one_in(16);
-            let is_job_ready = host.job.as_ref().is_some_and(|job| !(is_slow && job.saves().is_some()));
-            work.extend(is_job_ready.then_some(Step::FinishJob(at)));
-            work.extend(host.completion.is_some().then_some(Step::Complete(at)));
-            work.extend((host.node.has_outputs() && !host.node.awaits_disk()).then_some(Step::Poll(at)));
-            work.extend((host.node.own_messages().len() > 0).then_some(Step::DeliverOwn(at)));
-            work.extend(host.is_due(&Timer::Flush).then_some(Step::Fire(at, Timer::Flush)));
+            let first = work.len();
+            host.list_work(at, work);
+            if is_slow && host.job.as_ref().is_some_and(|job| job.saves().is_some()) {
+                work.remove(first);
+            }
         }
         let mut links = 0u64;
         for envelope in self.cluster.network.iter().filter(|envelope| !self.phase.is_held(envelope)) {

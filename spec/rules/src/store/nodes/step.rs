@@ -8,23 +8,23 @@ use paxos_store::LeaseId;
 use std::fmt;
 
 /// The nodes that reach each other, as a string of digits such as `"012"`.
-pub(super) type Group = &'static str;
+pub(in crate::store) type Group = &'static str;
 
-pub(super) fn members(group: Group) -> impl Iterator<Item = usize> + Clone {
+pub(in crate::store) fn members(group: Group) -> impl Iterator<Item = usize> + Clone {
     group.bytes().map(|digit| usize::from(digit - b'0'))
 }
 
 /// Selects the oldest message of one kind between two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Route {
-    pub(super) from: usize,
-    pub(super) to: usize,
-    pub(super) kind: &'static str,
+pub struct Route {
+    pub(in crate::store) from: usize,
+    pub(in crate::store) to: usize,
+    pub(in crate::store) kind: &'static str,
 }
 
 /// A client's request. Keys and leases belong to one user, and the rest is an administrator's.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Ask {
+pub enum Ask {
     /// Writes a key, with a lease unless that is 0.
     Put(&'static str, LeaseId),
     PutNewKey,
@@ -48,13 +48,15 @@ pub(super) enum Ask {
 
 /// The first number of a step is its node, unless it is a time.
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub enum Step {
     Ask(usize, Ask),
     Deliver(Route),
     /// Delivers a copy of the message, and moves the message behind all others.
     Repeat(Route),
     Lose(Route),
     DeliverOwn(usize),
+    /// The time of the node's oldest request is up, whatever the node has done about it.
+    TimeOut(usize),
     Fire(usize, Timer),
     Poll(usize),
     Probe(usize),
@@ -85,6 +87,38 @@ pub(super) enum Step {
     Elect(Group),
     /// The first node of the group gets the request, and the group runs until it is answered.
     Serve(Group, Ask),
+}
+
+impl Step {
+    /// The node that acts first.
+    pub fn node(&self) -> usize {
+        match *self {
+            Step::Deliver(route) | Step::Repeat(route) | Step::Lose(route) => route.to,
+            Step::Among(group, _) | Step::Run(group) | Step::Elect(group) | Step::Serve(group, _) => {
+                members(group).next().unwrap_or_default()
+            }
+            Step::Pass(_) => 0,
+            Step::Ask(node, _)
+            | Step::DeliverOwn(node)
+            | Step::TimeOut(node)
+            | Step::Fire(node, _)
+            | Step::Poll(node)
+            | Step::Probe(node)
+            | Step::FinishJob(node)
+            | Step::Complete(node)
+            | Step::TickLeases(node)
+            | Step::GiveUp(node)
+            | Step::Measure(node, _)
+            | Step::Limit(node, _)
+            | Step::Exclude(node, _)
+            | Step::Restart(node)
+            | Step::Fill(node)
+            | Step::Free(node)
+            | Step::FailWrites(node, _)
+            | Step::ThreePuts(node)
+            | Step::Snapshot(node) => node,
+        }
+    }
 }
 
 impl fmt::Display for Route {
@@ -124,6 +158,7 @@ impl fmt::Display for Step {
             Step::Repeat(route) => write!(f, "a copy of {route} arrives"),
             Step::Lose(route) => write!(f, "{route} is lost"),
             Step::DeliverOwn(node) => write!(f, "node {node} handles a message to itself"),
+            Step::TimeOut(node) => write!(f, "the oldest request at node {node} times out"),
             Step::Fire(node, timer) => write!(f, "the timer {timer:?} of node {node} fires"),
             Step::Poll(node) => write!(f, "node {node} sends what it may, and begins a commit if it has a save"),
             Step::Probe(node) => write!(f, "node {node} begins to look for space"),

@@ -4,6 +4,7 @@ use super::leases::LEASE;
 use super::serial::{ClientResult, Row, SerialStore, describe_rows, row};
 use super::world::{VOTERS, World};
 use crate::collections::{VecMap, VecSet};
+use crate::store::nodes::{ALL_RULES, witness};
 use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::configuration::Role;
 use paxos_consensus::replica::message::{Act, Entry, Operation};
@@ -25,7 +26,7 @@ pub(super) const RAISE_WAITS: &str = "raise-waits-for-all";
 pub(super) const NO_EARLY_COMMAND: &str = "commands-wait-for-level";
 pub(super) const BOOTSTRAPPED: &str = "founded-as-marked";
 
-pub(super) const PROPERTIES: [&str; 13] = [
+pub(super) const PROPERTIES: [&str; 14] = [
     SERIALIZABLE,
     REVISIONS,
     WATCHES,
@@ -39,9 +40,10 @@ pub(super) const PROPERTIES: [&str; 13] = [
     RAISE_WAITS,
     NO_EARLY_COMMAND,
     BOOTSTRAPPED,
+    ALL_RULES,
 ];
 
-pub(super) const SNAPSHOT_INSTALLED: &str = "sometimes a host catches up by a snapshot";
+pub(super) const SNAPSHOT_INSTALLED: &str = witness::BY_SNAPSHOT;
 pub(super) const SET_BACK: &str = "sometimes an applied state goes back";
 pub(super) const INHERITED: &str = "sometimes a new leader proposes the entry of an earlier one";
 pub(super) const OVERLAPPED: &str = "sometimes a request is answered after a later one";
@@ -219,7 +221,7 @@ impl World {
     /// The level and the latest members that `host` has applied.
     fn settings(&self, host: usize) -> (u32, Members) {
         let executor = &self.state(host).executor;
-        let (_, latest) = executor.configurations(&self.replicas[host].configurations).latest();
+        let (_, latest) = executor.configurations(&self.replica(host).configurations).latest();
         (executor.level(), latest.members.iter().map(|(node, role)| (*node, *role)).collect())
     }
 
@@ -270,7 +272,8 @@ impl World {
         self.findings.require(MEMBERS_KEPT, after == *members, why);
         for member in members.iter().map(|(node, _)| usize::from(*node)) {
             let why = || format!("the level is raised to {level}, which the member at host {member} does not support");
-            self.findings.require(RAISE_WAITS, self.hosts[member].supports >= level, why);
+            let is_supported = self.replica(member).level >= level;
+            self.findings.require(RAISE_WAITS, is_supported, why);
         }
     }
 

@@ -6,13 +6,15 @@ use super::checker::{
 };
 use super::leases::{LEASE, TTL_MS};
 use super::serial::ClientResult;
-use super::world::{CLIENT, World};
+use super::world::World;
 use crate::collections::VecMap;
 use paxos_consensus::kv;
+use paxos_consensus::node::ClientAnswer;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::configuration::Role;
-use paxos_consensus::replica::message::{Act, Done, Message, OperationId, Outcome, OutcomeOf, Request, SessionId};
+use paxos_consensus::replica::message::{Act, Done, OperationId, Outcome, Request, SessionId};
 use paxos_consensus::replica::settings::Settings;
+use paxos_store::lease_driver::Purpose;
 use paxos_store::{
     Answer, Call, Caller, Command, Compare, Delete, FirstToken, KeyRange, Maintenance, Mvcc, Operation, Permission,
     Put, Query, Range, Read, Relation, Reply, Returned, Revision, Target, TokenChange, Txn, UserChange,
@@ -61,6 +63,8 @@ struct Pending {
     began_at_host: Slot,
     /// The lowest revision that the answer may show.
     floor: Revision,
+    /// What the host's lease driver has sent the request for, if no client has sent it.
+    purpose: Option<Purpose>,
 }
 
 /// All clients. They share one session, and acknowledge nothing in it.
@@ -98,16 +102,6 @@ impl Clients {
 
     pub(super) fn last_sequence(&self) -> u64 {
         self.commands.len() as u64
-    }
-
-    /// Whether `host` waits for the reply to an expiry.
-    pub(super) fn is_expiring(&self, host: usize) -> bool {
-        let is_expiry = |sequence| match &self.command(sequence).command {
-            Command::Maintain(maintenance) => matches!(**maintenance, Maintenance::Expire(_)),
-            _ => false,
-        };
-        let mut of_host = self.pending.values().filter(|pending| pending.host == host);
-        of_host.any(|pending| matches!(pending.awaited, Awaited::Reply(sequence) if is_expiry(sequence)))
     }
 }
 
@@ -181,7 +175,7 @@ impl World {
             Ask::Forbid => set_permissions(Vec::new()),
             Ask::RemoveUser => change_user(UserChange::Remove(USER.into())),
         };
-        self.submit(host, command);
+        self.submit(host, command, None);
     }
 
     /// Whether `host` would answer a linearizable read while it reaches no other host.
@@ -202,28 +196,35 @@ impl World {
             same => same.clone(),
         };
         // The reply may be that of the first attempt, with its revision.
-        self.send_command(host, last as u64 + 1, command, 0);
+        self.send_command(host, last as u64 + 1, command, 0, None);
     }
 
     /// Sends a command under a new operation id.
-    pub(super) fn submit(&mut self, host: usize, command: Command) {
+    pub(super) fn submit(&mut self, host: usize, command: Command, purpose: Option<Purpose>) {
         self.clients.commands.push(SentCommand { command: command.clone(), sent_at_ms: self.checker.now });
-        self.send_command(host, self.clients.commands.len() as u64, command, self.clients.revision);
+        self.send_command(host, self.clients.commands.len() as u64, command, self.clients.revision, purpose);
     }
 
     /// Sends one attempt at the command with this sequence number. A call uses its request number
     /// as its attempt number.
-    fn send_command(&mut self, host: usize, sequence: u64, mut command: Command, floor: Revision) {
+    fn send_command(
+        &mut self,
+        host: usize,
+        sequence: u64,
+        mut command: Command,
+        floor: Revision,
+        purpose: Option<Purpose>,
+    ) {
         if let Command::Call(call) = &mut command {
             Arc::make_mut(call).attempt = self.clients.requests + 1;
         }
         let id = OperationId { session: self.clients.session.expect("the script opens a session"), sequence };
         let request = Request::Write { session: Some((id, 1)), act: Act::Apply(command) };
-        self.send(host, Awaited::Reply(sequence), floor, request);
+        self.send_pending(Pending { purpose, ..self.pending(host, Awaited::Reply(sequence), floor) }, request);
     }
 
     fn raise(&self, host: usize, level: u32) -> Option<Act<Command>> {
-        let replica = &self.replicas[host];
+        let replica = self.replica(host);
         let settings = match level {
             // With this horizon, a change of members takes few slots.
             1 => Settings { horizon: 1, ..Settings::of_file(replica.configurations.at(0), &replica.options) },
@@ -245,9 +246,18 @@ impl World {
     }
 
     fn send(&mut self, host: usize, awaited: Awaited, floor: Revision, request: Request<Command, Query>) {
-        let began = self.checker.decided();
-        let began_at_host = self.applied(host);
-        self.send_pending(Pending { host, awaited, began, began_at_host, floor }, request);
+        self.send_pending(self.pending(host, awaited, floor), request);
+    }
+
+    fn pending(&self, host: usize, awaited: Awaited, floor: Revision) -> Pending {
+        Pending {
+            host,
+            awaited,
+            began: self.checker.decided(),
+            began_at_host: self.applied(host),
+            floor,
+            purpose: None,
+        }
     }
 
     /// Sends a request. Deadlines never expire: a request ends with its answer, or with a crash of
@@ -255,12 +265,18 @@ impl World {
     fn send_pending(&mut self, pending: Pending, request: Request<Command, Query>) {
         self.clients.requests += 1;
         let number = self.clients.requests;
-        self.network.messages.push_back((CLIENT, pending.host, Message::Request { number, timeout_ms: 1, request }));
+        let host = pending.host;
         self.clients.pending.insert(number, pending);
+        self.cluster.hosts[host].last_request = number - 1;
+        self.at_host(host, |cluster| cluster.submit(host, request, None));
     }
 
-    pub(super) fn take_answer(&mut self, number: u64, outcome: OutcomeOf<Mvcc>) {
+    pub(super) fn take_answer(&mut self, number: u64, answer: ClientAnswer<Mvcc>) {
         let pending = self.clients.pending.remove(&number).expect("a request is answered once");
+        if let Some(purpose) = pending.purpose {
+            self.cluster.hosts[pending.host].leases.on_answer(purpose, &answer);
+        }
+        let ClientAnswer::Outcome(outcome) = answer else { return };
         self.witness(OVERLAPPED, number < self.clients.answered);
         self.clients.answered = self.clients.answered.max(number);
         match (pending.awaited.clone(), outcome) {

@@ -55,7 +55,7 @@ impl World {
         let own = self.clients.last_sequence();
         let command = self.clients.command(own).command.clone();
         if is_safe_to_submit_twice(&command) {
-            self.submit(hosts(group).next().expect("a group has a host"), command);
+            self.submit(hosts(group).next().expect("a group has a host"), command, None);
             let ticket = self.delegated.waiting.begin(own + 1);
             self.delegated.copies.insert(own + 1, ticket);
         }

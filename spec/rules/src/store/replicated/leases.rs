@@ -4,7 +4,12 @@ use super::action::{Ask, Group, Loss, Others, hosts};
 use super::checker::{EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, LEASE_ENDS, LEASE_LASTS, REPORTED};
 use super::serial::SerialStore;
 use super::world::{VOTERS, World};
-use paxos_store::{LeaseId, LeaseTimerInput, LeaseTimers, Maintenance};
+use crate::store::nodes::Step;
+use paxos_consensus::node::ClientAnswer;
+use paxos_consensus::replica::message::{Act, Outcome, Request};
+use paxos_store::lease_driver::{LeaseTask, LeaseTick, Purpose};
+use paxos_store::{LeaseId, LeaseTimerInput};
+use std::mem::take;
 
 /// The ID of the lease.
 pub(super) const LEASE: LeaseId = 7;
@@ -15,10 +20,9 @@ pub(super) const TICK_MS: u64 = 500;
 /// How late a lease may end.
 const LATE_MS_MAX: u64 = 1000;
 
-/// A host's lease timers, and the time that the checker has measured there. A crash loses both.
+/// The time that the checker has measured at a host since it started.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Clock {
-    timers: LeaseTimers,
     /// The time since the host last read its clock.
     unread_ms: u64,
     /// How long the host has run within a quorum since it applied the last renewal.
@@ -26,8 +30,8 @@ pub(super) struct Clock {
 }
 
 impl World {
-    /// Runs one tick of the lease timers of `host`. Its read barrier passes at once, unless the
-    /// hosts are busy.
+    /// Advances the lease timers of `host`, and proposes nothing. Its read barrier passes at once,
+    /// unless the hosts are busy.
     pub(super) fn read_clock(&mut self, host: usize) {
         self.read_clock_with_barrier(host, !self.is_busy);
     }
@@ -35,8 +39,8 @@ impl World {
     fn read_clock_with_barrier(&mut self, host: usize, passes: bool) {
         let knows_leader = self.state(host).following.is_some();
         let state = self.state(host).executor.clone();
-        let Clock { timers, unread_ms, .. } = &mut self.hosts[host].clock;
-        let elapsed_ms = std::mem::take(unread_ms);
+        let timers = &mut self.cluster.hosts[host].leases.timers;
+        let elapsed_ms = take(&mut self.hosts[host].clock.unread_ms);
         let input = LeaseTimerInput { elapsed_ms, knows_leader, has_barrier_passed: false, allowance_ms: 0 };
         timers.advance(input, &state);
         if timers.needs_read_barrier() && passes {
@@ -48,6 +52,7 @@ impl World {
     /// seconds from a slow quorum, so one tick of it may count against the lease.
     pub(super) fn unnoticed_outage(&mut self, half_seconds: u8) {
         self.checker.now += if half_seconds <= 4 { TICK_MS } else { 0 };
+        self.cluster.take(&Step::Pass(u64::from(half_seconds) * TICK_MS));
         for host in 0..self.hosts.len() {
             let passes = self.reads_alone(host);
             for _ in 0..half_seconds {
@@ -71,22 +76,38 @@ impl World {
 
     /// Half a second passes. The hosts that are awake tick, and propose what is due.
     fn tick(&mut self, is_awake: impl Fn(usize) -> bool) {
+        self.cluster.take(&Step::Pass(TICK_MS));
         for host in 0..self.hosts.len() {
             self.hosts[host].clock.unread_ms += TICK_MS;
-            if is_awake(host) {
-                self.read_clock(host);
-                let due = self.hosts[host].clock.timers.due(self.leads(host));
-                if !due.is_empty() && !self.clients.is_expiring(host) {
-                    self.witness(FOLLOWER_EXPIRES, !self.leads(host));
-                    self.submit(host, Maintenance::Expire(due).into());
+            if is_awake(host) && self.tick_driver(host, !self.is_busy) {
+                self.tick_driver(host, false);
+            }
+        }
+    }
+
+    /// Runs a tick of the lease driver of `host`. Returns whether a read barrier has passed.
+    fn tick_driver(&mut self, host: usize, barrier_passes: bool) -> bool {
+        let leader = self.state(host).following.map(|ballot| ballot.node.into());
+        let elapsed_ms = take(&mut self.hosts[host].clock.unread_ms);
+        let tick = LeaseTick { node: host, leader, elapsed_ms, allowance_ms: 0, round_trip_ms: 0 };
+        let state = self.state(host).executor.clone();
+        let mut has_passed = false;
+        for task in self.cluster.hosts[host].leases.tick_timers(tick, &state) {
+            match task {
+                LeaseTask::Submit(purpose, Request::Write { act: Act::Apply(command), .. }) => {
+                    self.witness(FOLLOWER_EXPIRES, purpose == Purpose::Expiry && !self.leads(host));
+                    self.witness(REPORTED, purpose == Purpose::Report);
+                    self.submit(host, command, Some(purpose));
                 }
-                if let Some(report) = self.hosts[host].clock.timers.take_report() {
-                    self.witness(REPORTED, true);
-                    self.hosts[host].clock.timers.record_report_outcome(true);
-                    self.submit(host, report.into());
+                _ => {
+                    has_passed = barrier_passes;
+                    let passed = ClientAnswer::Outcome(Outcome::Passed { applied: 0 });
+                    let answer = if barrier_passes { passed } else { ClientAnswer::Interrupted };
+                    self.cluster.hosts[host].leases.on_answer(Purpose::Barrier, &answer);
                 }
             }
         }
+        has_passed
     }
 
     /// See [`super::Action::Pass`]. The group must be a quorum.
@@ -124,6 +145,7 @@ impl World {
     /// tick of it may count against the lease.
     pub(super) fn freeze(&mut self, half_seconds: u8) {
         self.checker.now += TICK_MS;
+        self.cluster.take(&Step::Pass(u64::from(half_seconds) * TICK_MS));
         self.hosts.iter_mut().for_each(|host| host.clock.unread_ms += u64::from(half_seconds) * TICK_MS);
     }
 

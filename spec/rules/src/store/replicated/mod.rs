@@ -1,5 +1,5 @@
-//! Checks the store of feature level 2 on real replicas: transactions, watches, leases,
-//! permissions, and raising the level.
+//! Checks the store of feature level 2 on a [cluster of whole nodes](super::nodes): transactions,
+//! watches, leases, permissions, and raising the level.
 //!
 //! The steps are coarse. In one [`Action`], a group of hosts exchanges messages in order until
 //! nothing is left to do. Messages to other hosts are lost. A request that finds no quorum stays at
@@ -12,7 +12,7 @@
 //! | file | job |
 //! |---|---|
 //! | `action.rs` | the actions, and their descriptions |
-//! | `world.rs` | hosts, and the exchange of messages within a group |
+//! | `world.rs` | the cluster, and the exchange of messages within a group |
 //! | `clients.rs` | requests and retries, and the checks of their answers |
 //! | `serial.rs` | the reference store |
 //! | `checker.rs` | the properties, and the checks of proposals and applied states |

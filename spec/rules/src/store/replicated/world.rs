@@ -1,29 +1,29 @@
-//! The hosts with their replicas, and the exchange of messages within a group.
+//! A cluster of whole nodes with the clients of these scopes, and the exchange of messages within a
+//! group.
 
 use super::action::{Action, Group, Loss, hosts};
-use super::checker::{Checker, PROPERTIES, SET_BACK, SNAPSHOT_INSTALLED};
+use super::checker::{Checker, PROPERTIES, SET_BACK};
 use super::clients::Clients;
 use super::delegation::Delegated;
 use super::leases::Clock;
 use super::watches::Watcher;
-use crate::scopes::cluster::{self, InputOf, Network};
 use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::{Event, Findings};
 use crate::scopes::space::{SpaceModel, salted};
+use crate::store::nodes::cluster::{Frame, STEPS_MAX};
+use crate::store::nodes::{ALL_RULES, Cluster, Step};
+use paxos_consensus::node::Node;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::durable::Durable;
-use paxos_consensus::replica::message::{Message, MessageOf};
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::message::Message;
 use paxos_consensus::replica::{Options, Replica, Role, State, Timer};
-use paxos_consensus::trace::Input;
 use paxos_store::Mvcc;
 use paxos_store::dispatcher::Dispatcher;
-use stateright::actor::{Actor, Out};
-use std::borrow::Cow;
+use std::mem::take;
 use std::sync::Arc;
 
-/// The address of the clients.
-pub(super) const CLIENT: usize = 1 << 10;
 /// The voters of the configuration file. Further hosts join.
 pub(super) const VOTERS: usize = 3;
 /// The maximum number of ballots that a candidate begins in one action.
@@ -42,12 +42,9 @@ pub struct HostConfig {
     pub mark: u32,
 }
 
-#[derive(Clone, Debug, Hash)]
+/// What a process has beside its node.
+#[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Host {
-    pub(super) supports: u32,
-    saved: Arc<Durable<Mvcc>>,
-    /// `None` only while a handler runs.
-    state: Option<Arc<State<Mvcc>>>,
     pub(super) dispatcher: Dispatcher,
     pub(super) clock: Clock,
 }
@@ -56,14 +53,13 @@ pub(super) struct Host {
 #[derive(Clone, Debug)]
 pub struct World {
     pub(super) host_configs: Arc<[HostConfig]>,
-    pub(super) replicas: Vec<Arc<Replica<Mvcc>>>,
+    /// Its network is empty between actions.
+    pub(super) cluster: Cluster,
     pub(super) hosts: Vec<Host>,
     pub(super) clients: Clients,
     pub(super) delegated: Delegated,
     pub(super) watchers: [Watcher; 2],
     pub(super) checker: Checker,
-    /// The messages in flight. It is empty between actions.
-    pub(super) network: Network<MessageOf<Mvcc>>,
     /// Whether the hosts refuse read barriers. It is false between actions.
     pub(super) is_busy: bool,
     /// The results of checking the current action so far.
@@ -83,40 +79,29 @@ impl Coarse for World {
         // With a window of 1, the first host to apply a slot applies no other in that step.
         let options =
             Options { pre_vote: false, window: 1, batch_max: 1, snapshot_every: 2, tail: 0, ..Options::default() };
-        let replica = |host: usize| {
+        let node = |(host, host_config): (usize, &HostConfig)| {
             let file = Configuration::of_voters(if host < VOTERS { VOTERS } else { 0 });
             let mut replica = Replica::new(file, options.clone());
+            replica.level = host_config.supports;
             // A future level will need the members' confirmation, so these scopes search it.
             replica.lowest_level = 0;
-            Arc::new(replica)
-        };
-        let host = |(number, host_config): (u64, &HostConfig)| {
-            let saved = Arc::new(match host_config.mark {
-                0 => Durable::of_new_store(number << 40),
-                level => Durable::of_initial_member_at(number << 40, level),
-            });
-            Host {
-                supports: host_config.supports,
-                saved,
-                state: None,
-                dispatcher: Dispatcher::default(),
-                clock: Clock::default(),
+            let store = (host as u64 + 1) << 40;
+            match host_config.mark {
+                0 => (replica, Durable::of_new_store(store)),
+                level => (replica, Durable::of_initial_member_at(store, level)),
             }
         };
-        let mut world = World {
+        World {
             host_configs: host_configs.into(),
-            replicas: (0..host_configs.len()).map(replica).collect(),
-            hosts: (1..).zip(host_configs).map(host).collect(),
+            cluster: Cluster::of_nodes(host_configs.iter().enumerate().map(node).collect()),
+            hosts: vec![Host::default(); host_configs.len()],
             clients: Clients::default(),
             delegated: Delegated::new(),
             watchers: Watcher::both(),
             checker: Checker::new(),
-            network: Network::default(),
             is_busy: false,
             findings: Findings::default(),
-        };
-        (0..host_configs.len()).for_each(|host| world.start(host));
-        world
+        }
     }
 
     fn apply(&mut self, action: &Action) -> Findings {
@@ -126,15 +111,9 @@ impl Coarse for World {
                 self.ask(host, ask);
                 self.run(group, loss);
             }
-            Action::Restart(host) => self.restart(host),
-            Action::Reload(host) => {
-                self.reload(host);
-                self.read_clock(host);
-            }
-            Action::Upgrade(host) => {
-                self.hosts[host].supports = self.host_configs[0].supports;
-                self.restart(host);
-            }
+            Action::Restart(host) => self.restart(host, self.replica(host).level),
+            Action::Reload(host) => self.reload(host),
+            Action::Upgrade(host) => self.restart(host, self.host_configs[0].supports),
             Action::Resume(host) => self.resume(host),
             Action::Poll => self.poll(false),
             Action::PollAll => self.poll(true),
@@ -146,7 +125,10 @@ impl Coarse for World {
             Action::Outcomes => self.deliver_outcomes(),
             Action::Freeze(halves) => self.freeze(halves),
         }
-        std::mem::take(&mut self.findings)
+        let Findings { violated, seen, .. } = take(&mut self.cluster.findings);
+        self.findings.violated.extend(violated);
+        self.findings.seen.extend(seen.into_iter().chain([ALL_RULES]));
+        take(&mut self.findings)
     }
 
     fn fingerprint(&self) -> u64 {
@@ -158,18 +140,33 @@ impl Coarse for World {
     }
 
     fn salted(&self, salt: u64) -> u64 {
-        salted(salt, &(&self.hosts, &self.clients, &self.delegated, &self.watchers, &self.checker))
+        // No node knows the time, and the scope decides when a timer fires.
+        let nodes = self.cluster.hosts.iter().map(|host| {
+            (&host.node, host.node.replica().level, &host.leases, Vec::from_iter(host.environment.timers.keys()))
+        });
+        salted(
+            salt,
+            &(Vec::from_iter(nodes), &self.hosts, &self.clients, &self.delegated, &self.watchers, &self.checker),
+        )
     }
 
     fn show(&self) -> String {
-        format!("{:#?}", Vec::from_iter(self.hosts.iter().map(|host| &host.state)))
+        format!("{:#?}", Vec::from_iter(self.cluster.hosts.iter().map(|host| &host.node)))
     }
 }
 
 impl World {
-    /// The replica of `host`.
-    pub fn state(&self, host: usize) -> &State<Mvcc> {
-        self.hosts[host].state.as_ref().expect("no handler runs")
+    /// The node of `host`.
+    pub fn node(&self, host: usize) -> &Node<Mvcc> {
+        self.cluster.node(host)
+    }
+
+    pub(super) fn replica(&self, host: usize) -> &Replica<Mvcc> {
+        self.node(host).replica()
+    }
+
+    pub(super) fn state(&self, host: usize) -> &State<Mvcc> {
+        self.node(host).state()
     }
 
     pub(super) fn store(&self, host: usize) -> &Mvcc {
@@ -181,92 +178,91 @@ impl World {
     }
 
     pub(super) fn leads(&self, host: usize) -> bool {
-        matches!(self.state(host).role, Role::Leading(_))
+        self.cluster.hosts[host].leads()
     }
 
-    fn start(&mut self, host: usize) {
-        let at = &mut self.hosts[host];
-        Arc::make_mut(&mut self.replicas[host]).level = at.supports;
-        let state = self.replicas[host].on_start(host.into(), &Some(at.saved.clone()), &mut Out::new());
-        at.state = Some(Arc::new(state));
-    }
-
-    fn restart(&mut self, host: usize) {
-        (self.hosts[host].dispatcher, self.hosts[host].clock) = Default::default();
+    /// Starts `host` again, with a release that supports `level`.
+    fn restart(&mut self, host: usize, level: u32) {
+        self.hosts[host] = Host::default();
         self.delegated.restart(host);
         self.watchers.iter_mut().for_each(|watcher| watcher.disconnect(host));
-        self.reload(host);
-    }
-
-    fn reload(&mut self, host: usize) {
-        let before = self.applied(host);
-        self.start(host);
         self.clients.disconnect(host);
-        self.witness(SET_BACK, self.applied(host) < before);
+        let mut replica = self.replica(host).clone();
+        replica.level = level;
+        replica.set_measurements(RuntimeMeasurements::default());
+        self.at_host(host, |cluster| cluster.restart(host, replica));
         self.check_applied(host);
     }
 
-    fn handle(&mut self, host: usize, input: InputOf<Mvcc>) {
-        self.handle_among(host, &|_| true, input);
+    /// Lets the commit of a snapshot fail for lack of space, and then frees the space.
+    fn reload(&mut self, host: usize) {
+        let steps =
+            [Step::FailWrites(host, true), Step::Snapshot(host), Step::FailWrites(host, false), Step::Probe(host)];
+        self.at_host(host, |cluster| steps.iter().for_each(|step| cluster.take(step)));
+        self.deliver("", Loss::Nothing);
+        self.read_clock(host);
     }
 
-    fn handle_among(&mut self, host: usize, reaches: &dyn Fn(stateright::actor::Id) -> bool, input: InputOf<Mvcc>) {
+    /// Gives `host` an input, lets it finish its commits, and checks what it has applied, answered
+    /// and proposed.
+    pub(super) fn at_host(&mut self, host: usize, input: impl FnOnce(&mut Cluster)) {
         let before = self.applied(host);
-        let is_snapshot = matches!(input, Input::Deliver { msg: Message::Part { .. }, .. });
-        let state = Arc::unwrap_or_clone(self.hosts[host].state.take().expect("no handler runs"));
-        let mut stepped = cluster::step_among(&self.replicas[host], host.into(), reaches, Cow::Owned(state), input);
-        let sends = stepped.sends.clone();
-        let answers = self.network.send(host, &mut stepped, |message| message);
-        self.hosts[host].state = Some(Arc::new(stepped.state.into_owned()));
+        input(&mut self.cluster);
+        let in_flight = self.cluster.network.len();
+        self.cluster.work_alone(host);
         if self.applied(host) != before {
-            self.witness(SNAPSHOT_INSTALLED, is_snapshot);
+            self.witness(SET_BACK, self.applied(host) < before);
             self.check_applied(host);
         }
-        answers.into_iter().for_each(|(number, outcome)| self.take_answer(number, outcome));
-        for (_, message) in &sends {
-            let Message::Accept { ballot, slot, entry } = message else { continue };
-            self.check_proposal(*ballot, *slot, entry);
+        let proposals = self.cluster.network.range(in_flight..).filter_map(|envelope| match &envelope.frame {
+            Frame::Paxos(Message::Accept { ballot, slot, entry }, _) => Some((*ballot, *slot, entry.clone())),
+            _ => None,
+        });
+        for (ballot, slot, entry) in Vec::from_iter(proposals) {
+            self.check_proposal(ballot, slot, &entry);
         }
-        stepped.saved.into_iter().for_each(|durable| self.hosts[host].saved = durable);
+        for (_, number, answer) in self.cluster.answers.replace(Vec::new()).unwrap_or_default() {
+            self.take_answer(number, answer);
+        }
+    }
+
+    fn take(&mut self, step: &Step) {
+        self.at_host(step.node(), |cluster| cluster.take(step));
     }
 
     pub(super) fn deliver(&mut self, group: Group, loss: Loss) {
-        let is_in_group = |host: usize| hosts(group).any(|member| member == host);
-        let handle = |world: &mut World, to: usize, input| {
-            let Input::Deliver { src, msg } = &input else { return world.handle(to, input) };
-            let from = usize::from(*src);
-            let is_lost = matches!(
-                (loss, msg),
-                (Loss::Votes, Message::Accepted { .. }) | (Loss::Heartbeats, Message::Heartbeat { .. })
-            );
-            if from != CLIENT && from != to {
-                if is_lost || !is_in_group(from) || !is_in_group(to) {
-                    return;
+        for _ in 0..STEPS_MAX {
+            let Some(mut step) = self.cluster.next_in_exchange(group) else { return };
+            if let Step::Deliver(route) = step
+                && let Frame::Paxos(message, _) = &self.cluster.network[0].frame
+            {
+                match (loss, message) {
+                    (Loss::Votes, Message::Accepted { .. }) | (Loss::Heartbeats, Message::Heartbeat { .. }) => {
+                        step = Step::Lose(route);
+                    }
+                    _ => self.findings.events.push(Event::Message([route.from, route.to])),
                 }
-                world.findings.events.push(Event::Message([from, to]));
+                if let Message::Promise { ballot, .. } = *message {
+                    self.checker.note_promise(ballot, route.from);
+                }
             }
-            if let Message::Promise { ballot, .. } = msg {
-                world.checker.note_promise(*ballot, from);
-            }
-            world.handle(to, input);
-        };
-        cluster::settle(self, |world| &mut world.network, handle);
+            self.take(&step);
+        }
+        panic!("the hosts never stop sending");
     }
 
     /// Fires the election timer of `host` until it has given up its leader, or its own leadership.
     pub(super) fn time_out(&mut self, host: usize) {
         // A leader steps down if it hears nobody between two timeouts.
         for _ in 0..if self.leads(host) { 3 } else { 1 } {
-            self.handle(host, Input::Timeout(Timer::Election));
+            self.take(&Step::Fire(host, Timer::Election));
         }
     }
 
     fn resend(&mut self, host: usize, group: Group, loss: Loss) {
-        self.handle_among(
-            host,
-            &|peer| hosts(group).any(|member| peer == member.into()),
-            Input::Timeout(Timer::Resend),
-        );
+        self.cluster.set_reachable(Some(group));
+        self.take(&Step::Fire(host, Timer::Resend));
+        self.cluster.set_reachable(None);
         self.deliver(group, loss);
     }
 

@@ -113,6 +113,8 @@ impl LockWorld {
 
     fn apply(&mut self, &LockStep { number, action }: &LockStep) -> Check {
         let (lease, stage) = self.calls[number].clone();
+        let observed = self.queue().into_iter().next();
+        let observed_at = self.store.revision();
         match (action, stage) {
             (LockAction::Enter, CallStage::New) => {
                 let own = self
@@ -153,8 +155,20 @@ impl LockWorld {
             }
             _ => {}
         }
-        // Nothing here reads the history, and without it more runs reach the same state.
+        self.check_observer(observed, observed_at)?;
+        // No later step reads the history, and without it more runs reach the same state.
         self.store.apply(&Maintenance::Trim(self.store.revision() - 1).into());
+        Ok(())
+    }
+
+    /// An observer that has read `holder` at `read_at` must read again exactly if it has changed.
+    /// Its watch may repeat the events of that revision.
+    fn check_observer(&self, holder: Option<Record>, read_at: Revision) -> Check {
+        let cursor = self.store.watch(lock::contender_keys(NAME), read_at);
+        let events =
+            self.store.poll(&Caller::Anonymous, &cursor, usize::MAX).map_err(|error| error.to_string())?.events;
+        let reads_again = events.iter().any(|event| lock::may_change_holder(holder.as_ref(), read_at, &event.record));
+        same!(reads_again, self.queue().first() != holder.as_ref(), "whether an observer reads the holder again");
         Ok(())
     }
 

@@ -6,10 +6,15 @@ use super::reference::has;
 use super::requests::{call_by, first_token, keys, put, set_user};
 use super::{Check, Commands, Found, Step, raised};
 use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Options;
 use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::executor::Executor;
-use paxos_store::dispatcher::{Dispatcher, Poll, State, common_progress_revision};
-use paxos_store::{Batch, Caller, Cursor, Error, KeyRange, Request, Revision, TokenChange, Txn};
+use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_consensus::replica::settings::Settings;
+use paxos_store::dispatcher::{Dispatcher, Poll, State, common_progress_revision, skipped_states};
+use paxos_store::{Batch, Caller, Cursor, Error, KeyRange, Mvcc, Request, Revision, TokenChange, Txn, WatchStart};
 use std::ops::RangeInclusive;
 
 /// The key that each revision writes.
@@ -22,20 +27,42 @@ const DENIED: Slot = 3;
 const COMPACTED: Slot = 5;
 const USER: &str = "t";
 
-fn states() -> Vec<State> {
+/// The decided entries, and the state at each slot.
+struct Log {
+    durable: Durable<Mvcc>,
+    states: Vec<State>,
+}
+
+fn log() -> Log {
     let permit = |permission| set_user("u", &[permission], TokenChange::KeepOr(USER.into()));
     let [one, two, three] = WRITTEN.map(|(_, key)| Request::Txn(Txn::of(vec![put(key, "x")])));
-    let mut store = raised();
-    store.apply(&first_token("one", true));
-    let after = |(applied, request)| {
-        store.apply(&call_by("r", request));
-        Executor { applied, machine: store.clone(), ..Executor::default() }.into()
-    };
-    (0..).zip([permit("read:"), one, two, permit("health"), three, Request::Compact(4)]).map(after).collect()
+    let configuration = Configuration::of_voters(1);
+    let settings = Some(Settings::of_file(&configuration, &Options::default()).into());
+    let mut state = Executor { machine: raised(), settings, ..Executor::default() };
+    state.machine.apply(&first_token("one", true));
+    state.machine.apply(&call_by("r", permit("read:")));
+    let mut log = Log { durable: Durable::default(), states: vec![state.clone().into()] };
+    for (slot, request) in (0..).zip([one, two, permit("health"), three, Request::Compact(4)]) {
+        let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: slot + 1 };
+        let act = Act::Apply(call_by("r", request));
+        let write = Operation::InSession { id, by_node: true, acknowledged_below: id.sequence, act };
+        let entry = Entry::Batch([Operation::Open { node: 0.into(), incarnation: 0 }, write].into());
+        state.apply(slot, &entry, &configuration);
+        log.states.push(state.clone().into());
+        log.durable.log.insert(slot, entry);
+        log.durable.decided = state.applied;
+    }
+    log
 }
 
 enum StreamAction {
     Advance(Slot),
+    /// The node gets the compacted state in a snapshot, and lacks the entries before it.
+    InstallSnapshot,
+    /// The time for reading compacted events ends.
+    Forget,
+    /// After the compaction, the client replaces the last watch by one from the compacted revision.
+    WatchAgain,
     Resume(usize),
     Run,
     /// The client asks for progress, and the stream polls this many watches before its budget ends.
@@ -48,6 +75,9 @@ impl Step for StreamAction {
             StreamAction::Advance(slot) => {
                 format!("the node has slot {slot}, at revision {}", REVISIONS[*slot as usize])
             }
+            StreamAction::InstallSnapshot => "the node installs a snapshot of the compacted state".into(),
+            StreamAction::Forget => "the node stops keeping compacted events".into(),
+            StreamAction::WatchAgain => "watch 2 is created again, at the compacted revision".into(),
             StreamAction::Resume(number) => format!("watch {number} resumes"),
             StreamAction::Run => "the resumed watch polls one revision, and offers it to the others".into(),
             StreamAction::Report(count) => format!("the client asks for progress, and up to {count} watches poll"),
@@ -62,6 +92,8 @@ struct Watch {
     waits: bool,
     /// The client has, or did not ask for, all events below this revision.
     next: Revision,
+    /// Whether it was created after the compaction.
+    is_late: bool,
 }
 
 impl Watch {
@@ -88,6 +120,8 @@ struct Stream {
     newest: Slot,
     /// For each watch, the highest revision that the node had while that watch went on waiting.
     waited: [Revision; 3],
+    /// The node must serve the compacted events up to this revision, and no later one.
+    kept: Revision,
 }
 
 impl Stream {
@@ -101,6 +135,9 @@ impl Stream {
             watch.cursor.next > waited,
             "watch {number} goes back over revision {waited}, which had nothing for it"
         );
+        let reads_earlier = poll.as_ref().is_some_and(|poll| poll.source().applied < self.newest);
+        let is_kept = self.newest == COMPACTED && !watch.is_late && watch.cursor.next <= self.kept;
+        same!(reads_earlier, is_kept, "whether watch {number} reads a state from before the compaction");
         watch.waits = false;
         Ok(poll)
     }
@@ -109,15 +146,18 @@ impl Stream {
     fn deliver(&mut self, number: usize, poll: &Poll, result: &Result<Batch, Error>) -> Check {
         let watch = self.watches[number].as_mut().expect("it has resumed");
         let slot = poll.state.applied;
-        let must_end = watch.is_denied(slot) || slot >= COMPACTED && watch.cursor.next < 4;
+        ensure!(watch.cursor.next >= watch.next, "watch {number} begins before the revision that it was told");
+        let is_compacted = poll.source().applied >= COMPACTED;
+        let must_end = watch.is_denied(slot) || is_compacted && watch.cursor.next < 4;
         same!(result.is_err(), must_end, "whether watch {number} ends at slot {slot}");
         let Ok(batch) = result else {
             self.watches[number] = None;
+            self.dispatcher.remove(number as u64);
             return Ok(());
         };
         let shown = batch.events.iter().map(|event| (event.record.mod_revision, event.previous.is_some()));
         let wanted = watch.events(watch.next..=batch.cursor.next - 1).into_iter();
-        let wanted = wanted.map(|at| (at, at == 4 && watch.cursor.wants_previous && slot < COMPACTED));
+        let wanted = wanted.map(|at| (at, at == 4 && watch.cursor.wants_previous && !is_compacted));
         same!(
             Vec::from_iter(shown),
             Vec::from_iter(wanted),
@@ -168,24 +208,50 @@ impl Stream {
         Ok(())
     }
 
-    fn apply(&mut self, action: &StreamAction, states: &[State]) -> Check {
+    fn advance(&mut self, slot: Slot, durable: &Durable<Mvcc>, log: &Log) {
+        let state = &log.states[slot as usize];
+        let before_gap = self.dispatcher.last_state_before_gap(state);
+        let skipped = before_gap.map_or_default(|from| skipped_states(from, state, durable));
+        let woken = Vec::from_iter(skipped.iter().chain([state]).flat_map(|state| self.dispatcher.advance(state)));
+        self.dispatcher.forget_unneeded_states();
+        self.newest = self.newest.max(slot);
+        for (number, watch) in self.watches.iter_mut().enumerate() {
+            let Some(watch) = watch else { continue };
+            watch.waits &= !woken.contains(&(number as u64));
+            if watch.waits && REVISIONS[self.newest as usize] >= watch.next {
+                self.waited[number] = REVISIONS[self.newest as usize];
+            }
+        }
+    }
+
+    fn watch_again(&mut self, log: &Log) {
+        let start = WatchStart { requested: 4, at_request: Some(4), of_leader: None, at_barrier: 4 };
+        let cursor = log.states[COMPACTED as usize].machine.watch_from(KeyRange::all(), start);
+        self.dispatcher.remove(2);
+        self.dispatcher.add(2, cursor.next);
+        self.watches[2] =
+            Some(Watch { caller: Caller::Token("r".into()), cursor, waits: false, next: 4, is_late: true });
+        self.waited[2] = 0;
+    }
+
+    fn apply(&mut self, action: &StreamAction, log: &Log) -> Check {
+        let is_compacted = self.newest == COMPACTED;
         match (action, self.resumed.take_if(|_| matches!(action, StreamAction::Run))) {
-            (StreamAction::Advance(slot), _) => {
-                self.newest = self.newest.max(*slot);
-                let woken = self.dispatcher.advance(&states[*slot as usize]);
-                for (number, watch) in self.watches.iter_mut().enumerate() {
-                    let Some(watch) = watch else { continue };
-                    watch.waits &= !woken.contains(&(number as u64));
-                    if watch.waits && REVISIONS[self.newest as usize] >= watch.next {
-                        self.waited[number] = REVISIONS[self.newest as usize];
-                    }
-                }
+            (StreamAction::Advance(slot), _) => self.advance(*slot, &log.durable, log),
+            (StreamAction::InstallSnapshot, _) if !is_compacted => {
+                self.kept = REVISIONS[self.newest as usize];
+                self.advance(COMPACTED, &Durable::default(), log);
+            }
+            (StreamAction::Forget, _) if is_compacted => {
+                self.kept = 0;
+                self.dispatcher.forget_earlier_states(self.dispatcher.last_earlier_slot().unwrap_or(0));
             }
             (_, Some((number, poll))) => self.run(number, &poll)?,
             _ if self.resumed.is_some() => {}
             (StreamAction::Resume(number), _) => self.resumed = self.resume(*number)?.map(|poll| (*number, poll)),
             (StreamAction::Report(count), _) => self.report(*count)?,
-            (StreamAction::Run, None) => {}
+            (StreamAction::WatchAgain, _) if is_compacted => self.watch_again(log),
+            _ => {}
         }
         Ok(())
     }
@@ -203,20 +269,29 @@ impl Stream {
 }
 
 pub fn explore() -> Found {
-    let states = states();
+    let log = log();
     let start = |watches: [(&str, KeyRange, Revision, bool); 3]| {
         let story = vec![
             format!("the log writes {WRITTEN:?}; slot {DENIED} denies the token {USER}, and slot {COMPACTED} compacts"),
             format!("the watches have these tokens, keys, starts and wishes for previous records: {watches:?}"),
         ];
+        let mut creations = Ok(());
         let watches = watches.map(|(token, keys, next, wants_previous)| {
-            let mut cursor = states[0].machine.watch(keys, next);
+            // The compaction comes during the barriers. All but one of the watches are "from now".
+            let at_request = (next == 2).then_some(1);
+            let (requested, created) = if wants_previous { (next, 3) } else { (0, next - 1) };
+            let start = WatchStart { requested, at_request, of_leader: Some(3), at_barrier: 4 };
+            if start.created() != created {
+                creations = Err(format!("{start:?} is created at revision {}", start.created()));
+            }
+            let mut cursor = log.states[COMPACTED as usize].machine.watch_from(keys, start);
             cursor.wants_previous = wants_previous;
-            Some(Watch { caller: Caller::Token(token.into()), cursor, waits: false, next })
+            Some(Watch { caller: Caller::Token(token.into()), cursor, waits: false, next, is_late: false })
         });
-        let mut stream =
-            Stream { dispatcher: Dispatcher::default(), watches, resumed: None, newest: 0, waited: [0; 3] };
-        (story, stream.apply(&StreamAction::Advance(0), &states).map(|()| stream))
+        let mut dispatcher = Dispatcher::default();
+        (0..).zip(watches.iter().flatten()).for_each(|(number, watch)| dispatcher.add(number, watch.cursor.next));
+        let mut stream = Stream { dispatcher, watches, resumed: None, newest: 0, waited: [0; 3], kept: 4 };
+        (story, creations.and(stream.apply(&StreamAction::Advance(0), &log)).map(|()| stream))
     };
     let all = |token, wants_previous| (token, KeyRange::all(), 2, wants_previous);
     let starts = [
@@ -226,10 +301,11 @@ pub fn explore() -> Found {
     ];
     let mut steps = Vec::from_iter((1..=COMPACTED).map(StreamAction::Advance).chain((0..3).map(StreamAction::Resume)));
     steps.extend([StreamAction::Run, StreamAction::Report(1), StreamAction::Report(3)]);
+    steps.extend([StreamAction::InstallSnapshot, StreamAction::Forget, StreamAction::WatchAgain]);
     let commands = Commands { steps, depth: usize::MAX, last: Vec::new() };
     commands.search(
         starts.map(start).into(),
-        move |stream, action| stream.apply(action, &states),
+        move |stream, action| stream.apply(action, &log),
         |_, stream| stream.inspect(),
     )
 }

@@ -306,7 +306,7 @@ pub(crate) static SCOPES: &[StandaloneScope] = &[
             SingleSteps,
             "store-streams",
             "The watches of one stream resume, poll, share and wait while the node's state moves.",
-            "no replicas; 3 watches, 2 users; 6 states in any order, with a denial and a compaction",
+            "no replicas; 3 watches, 2 users; 6 states in any order, with a denial and a compaction; 1 snapshot",
             streams::explore,
         ),
     ),

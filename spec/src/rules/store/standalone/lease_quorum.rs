@@ -8,10 +8,10 @@ use paxos_rules::store::lease_quorum::Change::{
     ForeignKey, Grant, Members, Raise, RemovedPermission, Renewal, Revocation,
 };
 use paxos_rules::store::lease_quorum::Move::{
-    Absence, Decide, Election, HearTimes, Outage, Renew, Restart, Revert, Silence, Snapshot, StaleTick,
+    Absence, Conclude, Decide, Election, HearTimes, Outage, Renew, Restart, Revert, Silence, Snapshot, StaleTick,
 };
 use paxos_rules::store::lease_quorum::{
-    EXPIRES, EXPIRES_UNMARKED, LeaseQuorumScope, Move, RENEWED, RENEWED_BY_NEW_MEMBERS, UNLIMITED,
+    EXPIRES, EXPIRES_CLOSED, EXPIRES_UNMARKED, LeaseQuorumScope, Move, RENEWED, RENEWED_BY_NEW_MEMBERS, UNLIMITED,
 };
 
 const THREE: LeaseQuorumScope = LeaseQuorumScope::THREE;
@@ -103,6 +103,25 @@ pub(crate) static SCOPES: &[StandaloneScope] = &[
         || {
             LeaseQuorumScope { memberships: &[&[0], &[0, 1, 2]], moves: &[(Renew, 1), (Decide(Members), 1)], ..THREE }
                 .explore()
+        },
+    ),
+    lasts(
+        "memory-renewals-learners",
+        "The members change, and the voters stay. Only a node that has skipped the change restarts its timer.",
+        "2 voters, 1 change of members, single messages; 1 renewal, 1 snapshot, any number of steps of time",
+        || {
+            let moves = &[(Renew, 1), (Decide(Members), 1), (Snapshot, 1)];
+            let witnesses = &[EXPIRES, RENEWED_BY_NEW_MEMBERS];
+            LeaseQuorumScope { memberships: &[&[0, 1], &[0, 1]], moves, witnesses, ..THREE }.explore()
+        },
+    ),
+    lasts(
+        "memory-renewals-closed",
+        "A voter learns that a quorum refuses a serial number for good, and ends the lease a TTL later.",
+        "3 voters, single messages; 1 renewal, 2 restarts, 2 conclusions, any number of steps of time",
+        || {
+            let moves = &[(Renew, 1), (Restart, 2), (Conclude, 2)];
+            LeaseQuorumScope { moves, witnesses: &[EXPIRES_CLOSED, RENEWED], ..THREE }.explore()
         },
     ),
     lasts(

@@ -269,7 +269,7 @@ impl Run {
         let crash = FaultKind::Crash(Moment::Now);
         match self.plan.disturbance {
             Disturbance::Outage { .. } => {
-                let cut = FaultKind::Cut { outgoing: true, incoming: true, only_one_peer: false };
+                let cut = FaultKind::ISOLATION;
                 inject(Duration::ZERO, lasts / 3, cut, Target::All).await;
                 inject(lasts / 3, lasts / 3, cut, Target::All).await;
             }

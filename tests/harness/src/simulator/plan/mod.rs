@@ -4,32 +4,22 @@
 //! meet more often than they would if every run had all of them.
 
 mod capacity;
-mod faults;
 mod features;
 
 pub use capacity::{Capacity, Disturbance};
-pub use faults::{Fault, FaultKind, Moment, Target};
 pub use features::{Accident, Bulk, Change, Features, Requests};
+pub use paxos_simulation::plan::{Fault, FaultKind, Moment, Target};
 
 use crate::random::Random;
 use crate::workload::revisions::Mix;
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::Kind as Transport;
 use paxos_simulation::Link;
+use paxos_simulation::plan::{self as faults, log_uniform, ms};
 use paxos_store::NEWEST_LEVEL;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
-
-fn ms(count: u64) -> Duration {
-    Duration::from_millis(count)
-}
-
-/// Returns a number in `range`. Each order of magnitude is equally likely.
-fn log_uniform(random: &mut Random, range: Range<u64>) -> u64 {
-    let doublings = random.below(u64::from((range.end / range.start).ilog2()) + 1);
-    (random.within(range.start..2 * range.start) << doublings).min(range.end)
-}
 
 /// The kind of run. Some bugs need many elections, and others a steady load on slow links. A run
 /// with many features would rarely reach either.
@@ -171,6 +161,14 @@ impl Plan {
         }
         let duration = ms(random.within(15_000..60_000));
         let mut faults = faults::draw_mix(random, duration);
+        let of_processes = &mut Random::new(seed, 7);
+        if of_processes.percent(15) {
+            // The plan that real processes get. All machines share one clock, and the operator
+            // changes the members.
+            let is_possible = |kind| !matches!(kind, FaultKind::ClockJump { .. } | FaultKind::Demote);
+            let whole = faults::draw_each_kind(of_processes, duration, |_| true, is_possible);
+            faults = whole.into_iter().flat_map(Fault::parts).collect();
+        }
         if tuning.store_mib.is_some() && random.percent(40) {
             // Answers are due only while no fault begins or ends.
             faults.clear();

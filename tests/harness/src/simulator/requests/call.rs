@@ -1,5 +1,6 @@
 //! A generated call and its outcome, in a form that is the same for all APIs.
 
+use super::elections::Election;
 use super::users::User;
 use paxos_store::{Bytes, LeaseId, Operation, OperationResponse, Record, Revision, Versions, Write};
 use std::collections::BTreeMap;
@@ -40,6 +41,7 @@ pub(super) enum Request {
     },
     Leases,
     Compact(Revision),
+    Election(Election),
     /// A backup, or in etcd's API a snapshot.
     Backup,
 }
@@ -59,6 +61,7 @@ impl Call {
         match &self.request {
             Request::Operation(Operation::Txn(txn)) => super::reference::may_write(txn),
             Request::Operation(operation) => !matches!(operation, Operation::Range(_)),
+            Request::Election(election) => !matches!(election, Election::Leader { .. }),
             Request::Write(_) | Request::Grant { .. } | Request::Revoke(_) | Request::Compact(_) => true,
             _ => false,
         }
@@ -80,6 +83,9 @@ pub(super) enum Answer {
     /// The status 304 or 412.
     ConditionFailed(u16),
     Keys(Vec<Bytes>),
+    Leader(Record),
+    /// An election has no leader, or the caller's token is not that of the leader.
+    NotLeader,
     /// The ID is 0 if the node has picked it.
     Granted {
         id: LeaseId,

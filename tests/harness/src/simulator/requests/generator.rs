@@ -1,6 +1,7 @@
 //! Draws calls. Every field takes its usual values, its edge cases, and rarely a wrong value.
 
 use super::call::{Api, Call, Request};
+use super::elections::Election;
 use super::keyspace::{KEYS, LEASES, PREFIXES, PRIVATE_LEASE, is_lasting_lease};
 use super::reference::may_change_a_key_twice;
 use super::timeline::State;
@@ -70,6 +71,7 @@ impl<'a> Generator<'a> {
             0..25 if is_native && self.percent(70) => self.kvstore_request(),
             0..18 => Request::Operation(Operation::Put(self.put())),
             18..22 => Request::Operation(Operation::Delete(self.delete())),
+            22..28 if !is_native => Request::Election(self.election()),
             22..38 => Request::Operation(Operation::Range(self.range().into())),
             38..66 => loop {
                 let writes = self.percent(55);
@@ -166,6 +168,21 @@ impl<'a> Generator<'a> {
         let existing = Vec::from_iter(named.iter().copied().filter(|id| self.state.data.leases.contains_key(id)));
         let must_exist = !existing.is_empty() && self.percent(70);
         *self.random.pick(if must_exist { &existing } else { &named })
+    }
+
+    fn election(&mut self) -> Election {
+        let Record { key, create_revision, lease, .. } = self.record();
+        let token = self.near(create_revision);
+        match self.random.below(6) {
+            0 | 1 => Election::Leader { name: (*self.random.pick(&["~a", "~a", "~b", "~c"])).into() },
+            2 | 3 => {
+                let is_named = LEASES.contains(&lease) && lease != PRIVATE_LEASE;
+                let lease = if self.percent(30) { self.lease() } else { lease * i64::from(is_named) };
+                Election::Proclaim { key, token, lease, value: self.value() }
+            }
+            4 => Election::Resign { key, token },
+            _ => Election::Unlock { key },
+        }
     }
 
     fn grant(&mut self) -> Request {

@@ -6,6 +6,7 @@
 
 mod call;
 mod callers;
+mod elections;
 mod generator;
 mod judge;
 mod keyspace;

@@ -95,6 +95,10 @@ fn keys_in(data: &Data) -> Keys {
 
 /// Carries out `call` in the state at `index`. If that fails, a node may report any of the errors.
 pub(super) fn predict(timeline: &Timeline, index: usize, call: &Call) -> Result<Prediction, Vec<Error>> {
+    if let Request::Election(election) = &call.request {
+        let plain = predict(timeline, index, &Call { request: Request::Operation(election.operation()), ..*call })?;
+        return Ok(Prediction { answer: election.answer(plain.answer), ..plain });
+    }
     let mut store = Reference::new(timeline, index, &call.request);
     let errors = Vec::from_iter([validate(&call.request), store.authorize(call)].into_iter().filter_map(Result::err));
     if !errors.is_empty() {
@@ -244,6 +248,7 @@ impl Reference {
                 self.compacted = self.compacted.max(revision);
                 Answer::Done
             }
+            Request::Election(_) => unknown(request),
             Request::Backup => Answer::Backup { records: self.records(), leases: self.named_leases() },
         })
     }
@@ -264,6 +269,7 @@ impl Reference {
             Request::Revoke(id) | Request::Renew(id) => self.allows_lease(user, *id),
             Request::Lease { id, keys } => !keys || self.keys_of(*id).iter().all(reads),
             Request::Leases => true,
+            Request::Election(_) => unknown(request),
             Request::Compact(_) | Request::Backup => matches!(user.rights, Rights::Admin),
         };
         refuse_if(!is_allowed, Error::Denied("".into(), Required::User))

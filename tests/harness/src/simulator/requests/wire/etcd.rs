@@ -6,6 +6,7 @@ use crate::simulator::clients::{Client, monitoring};
 use crate::simulator::cluster::Member;
 use crate::simulator::etcdutl;
 use crate::simulator::requests::call::{Answer, Api, Call, Outcome, Request};
+use crate::simulator::requests::elections::Election;
 use crate::simulator::requests::keyspace::LEASES;
 use crate::simulator::requests::timeline::Event;
 use crate::simulator::requests::watch::{Options, WatchRequest, WatchResponse};
@@ -22,7 +23,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(super) async fn send(client: &mut Client, member: &Member, call: &Call, timeout: Duration) -> Outcome {
-    try_send(client, member, call, timeout).await.unwrap_or_else(outcome_of_failure)
+    try_send(client, member, call, timeout).await.unwrap_or_else(|failure| match (&call.request, &failure) {
+        (Request::Election(Election::Leader { .. }), Failure::Status { message, .. })
+            if message == "election: no leader" =>
+        {
+            Outcome::Answered(None, Answer::NotLeader)
+        }
+        (Request::Election(Election::Proclaim { .. }), Failure::Status { message, .. })
+            if message == "election: not leader" =>
+        {
+            Outcome::Answered(None, Answer::NotLeader)
+        }
+        _ => outcome_of_failure(failure),
+    })
 }
 
 async fn try_send(client: &mut Client, member: &Member, call: &Call, timeout: Duration) -> Result<Outcome, Failure> {
@@ -49,6 +62,7 @@ async fn try_send(client: &mut Client, member: &Member, call: &Call, timeout: Du
             client.receive_all(member, "/etcdserverpb.KV/RangeStream", request, timeout, merge).await?;
             Message(merged)
         }
+        Request::Election(_) => client.call(member, method, request, timeout).await?,
         _ => client.call(member, &format!("/etcdserverpb.{method}"), request, timeout).await?,
     };
     Ok(decode(&call.request, &Received::Protobuf(response)))
@@ -120,7 +134,29 @@ impl Encoder<'_> {
                 let request = self.empty().number(1, "revision", *revision);
                 ("KV/Compact", "kv/compaction", request.flag(2, "physical", self.random.percent(50)))
             }
+            Request::Election(election) => self.election(election),
             other => unreachable!("{other:?} is no call of etcd's API"),
+        }
+    }
+
+    /// Like [`Encoder::call`], but the method has its package.
+    fn election(&self, election: &Election) -> (&'static str, &'static str, Document) {
+        let with_leader = |key: &[u8], token: i64, lease: i64| {
+            let leader = self.empty().bytes(2, "key", key).number(3, "rev", token).number(4, "lease", lease);
+            self.empty().child(1, "leader", leader)
+        };
+        match election {
+            Election::Leader { name } => {
+                ("/v3electionpb.Election/Leader", "election/leader", self.empty().bytes(1, "name", name))
+            }
+            Election::Proclaim { key, token, lease, value } => {
+                let request = with_leader(key, *token, *lease).bytes(2, "value", value);
+                ("/v3electionpb.Election/Proclaim", "election/proclaim", request)
+            }
+            Election::Resign { key, token } => {
+                ("/v3electionpb.Election/Resign", "election/resign", with_leader(key, *token, 0))
+            }
+            Election::Unlock { key } => ("/v3lockpb.Lock/Unlock", "lock/unlock", self.empty().bytes(1, "key", key)),
         }
     }
 
@@ -223,6 +259,9 @@ pub(in crate::simulator::requests) fn decode(request: &Request, response: &Recei
             }
             let keys = response.all(5, "keys").into_iter().map(Received::into_bytes).collect();
             Answer::Lease { id, ttl: granted, keys }
+        }
+        Request::Election(Election::Leader { .. }) => {
+            Answer::Leader(records(response, 2, "kv").pop().unwrap_or_default())
         }
         Request::Leases => {
             let mut ids = Vec::from_iter(response.all(2, "leases").iter().map(|lease| lease.number(1, "ID")));

@@ -201,6 +201,7 @@ impl Encoding {
             Request::Lease { id, keys } => ("GET", format!("/leases/{id}"), encoded(json!({ "keys": keys })), empty),
             Request::Leases => ("GET", "/leases".into(), none, empty),
             Request::Compact(revision) => ("POST", "/compact".into(), none, json!({ "revision": revision })),
+            Request::Election(_) => unreachable!("only etcd's API has elections"),
             Request::Backup => ("GET", "/backup".into(), json!({"format": 2}), empty),
         }
     }

@@ -21,17 +21,12 @@ pub(super) fn key_on_disk(key: &str) -> &[u8] {
 }
 
 impl RuntimeMachine for Kv {
+    type Gauges = ();
     const NAME: &'static str = "kv";
     const IS_KEY_VALUE_STORE: bool = true;
 
     fn changes<'a>(&'a self, before: &'a Kv) -> impl Iterator<Item = (StoreKey, Option<Versioned>)> + 'a {
         Kv::changes(self, before)
-    }
-
-    /// Whether `command` stores a non-empty value. A write of an empty value does not count,
-    /// because it is a delete and needs little space.
-    fn brings_values(command: &Command) -> bool {
-        Kv::adds_data(command)
     }
 
     fn memory(command: &Command) -> usize {
@@ -44,10 +39,6 @@ impl RuntimeMachine for Kv {
 
     fn tombstones(&self) -> usize {
         Kv::tombstones(self)
-    }
-
-    fn collect(keep: u64) -> Option<Command> {
-        Some(Command::Collect { keep })
     }
 
     fn floor(&self) -> u64 {

@@ -10,13 +10,13 @@ const USER_NAME_BYTES_MAX: usize = 64;
 const OWNER_TAG_BYTES: usize = 16;
 /// The pseudo user name from which the token for requests between nodes is derived. No real user
 /// can have this name, because it contains a slash.
-pub const PEER_TOKEN_OWNER_NAME: &str = "nodes/";
+pub(crate) const PEER_TOKEN_OWNER_NAME: &str = "nodes/";
 /// The prefix of every token, by which secret scanners can recognize it.
 const TOKEN_PREFIX: &str = "pxs_";
 
 /// Returns the HMAC tag that proves that `owner` opened `session`, signed with the cluster's
 /// `secret`.
-pub fn owner_tag(secret: &str, owner: &str, session: &str) -> String {
+pub(crate) fn owner_tag(secret: &str, owner: &str, session: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let tag = hmac::sign(&key, format!("{session} {owner}").as_bytes());
     hex::encode(&tag.as_ref()[..OWNER_TAG_BYTES])
@@ -24,17 +24,17 @@ pub fn owner_tag(secret: &str, owner: &str, session: &str) -> String {
 
 /// Returns the token that authenticates HTTP requests between nodes, derived from the cluster's
 /// `secret`.
-pub fn peer_token(secret: &str) -> String {
+pub(crate) fn peer_token(secret: &str) -> String {
     format!("{TOKEN_PREFIX}node_{}", owner_tag(secret, PEER_TOKEN_OWNER_NAME, ""))
 }
 
 /// Whether `text` has the format of a session tag. See [`owner_tag`].
-pub fn has_owner_tag_format(text: &str) -> bool {
+pub(crate) fn has_owner_tag_format(text: &str) -> bool {
     text.len() == 2 * OWNER_TAG_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Validates a user name. User names also appear in certificates and in log messages.
-pub fn check_user_name(name: &str) -> Result<(), String> {
+pub(crate) fn check_user_name(name: &str) -> Result<(), String> {
     let is_plain = (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && !name.chars().any(|c| c.is_control() || c == '/');
     if is_plain {
         Ok(())
@@ -44,17 +44,17 @@ pub fn check_user_name(name: &str) -> Result<(), String> {
 }
 
 /// Returns 32 random bytes in hexadecimal.
-pub fn random_hex() -> String {
+pub(crate) fn random_hex() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
 
 /// Generates a new token.
-pub fn new_token() -> String {
+pub(crate) fn new_token() -> String {
     TOKEN_PREFIX.to_owned() + &random_hex()
 }
 
 /// Returns the hash under which `token` is stored. Tokens are random, so a token cannot be found
 /// from its hash.
-pub fn hash(token: &str) -> String {
+pub(crate) fn hash(token: &str) -> String {
     hex::encode(Sha256::digest(token))
 }

@@ -5,14 +5,22 @@
 //! implementation for [`Kv`]. A node therefore keeps its old on-disk format until the feature level
 //! is raised.
 
-use super::mvcc_memory::{added_footprint, value_bytes_in_memory};
-use super::tokens::peer_token;
-use super::{PermissionsRecord, RequestConstraints, RuntimeMachine, append_encoded, decode_exact, shorten_key};
+mod counts;
+mod memory;
+
+pub use counts::{OperationCounts, OperationTotals};
+pub use memory::{MEMORY_BYTES_PER_DELETED_KEY, deletion_record_memory_bytes};
+
+use crate::{
+    DataSummary, PermissionsRecord, RequestConstraints, RuntimeMachine, append_encoded, decode_exact, shorten_key,
+};
+use crossbeam_utils::atomic::AtomicCell;
+use memory::{added_footprint, value_bytes_in_memory};
 use paxos_consensus::kv::{Kv, Versioned};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::executor::Executor;
 use paxos_store::limits::{COMMAND_OVERHEAD_BYTES, DEPTH_MAX};
-use paxos_store::{AlarmKind, Command, Item, ItemKey, Mvcc, Position, TableItem, Users};
+use paxos_store::{AlarmKind, Command, Item, ItemKey, Mvcc, Position, RequestLimits, TableItem};
 use stateright::actor::Id;
 use std::borrow::Cow;
 
@@ -22,9 +30,38 @@ const TOMBSTONE_BYTES: u64 = 128;
 /// never occurs in UTF-8.
 const TABLE_ITEM_KEY_PREFIX: u8 = 0xfe;
 
+/// What a node's loop tells the service about the applied store.
+#[derive(Default)]
+pub struct StoreGauges {
+    /// The operations on keys since the node started.
+    pub operations: OperationCounts,
+    constraints: AtomicCell<StoreConstraints>,
+}
+
+/// The conditions in the applied store by which the service refuses requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StoreConstraints {
+    /// Whether the node may lack the extra memory that deleting keys needs. That is the case if the
+    /// data has grown without a memory quota, or well beyond the quota.
+    pub lacks_headroom: bool,
+    /// For each [`AlarmKind`], whether such an alarm is raised.
+    pub alarms: [bool; 2],
+    /// The cluster's limits on a request, if they are configurable.
+    pub limits: Option<RequestLimits>,
+    /// The number of leases, if the node must limit it by its memory quota.
+    pub leases: Option<usize>,
+}
+
+impl StoreGauges {
+    /// The conditions in the store that the node has last applied.
+    pub fn constraints(&self) -> StoreConstraints {
+        self.constraints.load()
+    }
+}
+
 /// Returns the memory quota that a backup is checked against, in a cluster that has `quota`. Writes
 /// in flight let the data pass its limit a little, and such a store must restore too.
-pub(crate) fn restore_memory_limit(quota: u64) -> u64 {
+pub fn restore_memory_limit(quota: u64) -> u64 {
     quota.saturating_add(quota / 8)
 }
 
@@ -34,7 +71,15 @@ fn restore_memory_ceiling(quota: u64) -> u64 {
     quota.saturating_add(quota / 4)
 }
 
+/// See [`StoreConstraints::lacks_headroom`].
+pub fn lacks_headroom(state: &Executor<Mvcc>) -> bool {
+    let store = &state.machine;
+    let is_beyond = |quota: u64| store.memory_footprint().is_at_data_memory_limit(quota.saturating_add(quota / 16));
+    store.has_pre_quota_data() && Mvcc::cluster_memory_quota(state).is_none_or(is_beyond)
+}
+
 impl RuntimeMachine for Mvcc {
+    type Gauges = StoreGauges;
     const NAME: &'static str = Kv::NAME;
     const IS_KEY_VALUE_STORE: bool = true;
     /// Each nested transaction adds three levels of nesting to the encoded message.
@@ -44,17 +89,13 @@ impl RuntimeMachine for Mvcc {
         Mvcc::changes(self, before)
     }
 
-    fn brings_values(command: &Command) -> bool {
-        Mvcc::adds_data(command)
-    }
-
     fn applied_revision(&self) -> i64 {
         self.revision()
     }
 
-    fn data_summary(&self) -> Option<super::DataSummary> {
+    fn data_summary(&self) -> Option<DataSummary> {
         let keys = self.count(&paxos_store::KeyRange::all()) as u64;
-        self.unmigrated().is_none().then(|| super::DataSummary { revision: self.revision(), keys })
+        self.unmigrated().is_none().then(|| DataSummary { revision: self.revision(), keys })
     }
 
     fn member_name(&self, node: u64) -> Option<&str> {
@@ -91,12 +132,19 @@ impl RuntimeMachine for Mvcc {
         has_few_keys && Mvcc::size(command) <= 16 << 10
     }
 
-    fn is_safe_to_submit_twice(command: &Command) -> bool {
-        paxos_store::delegation::is_safe_to_submit_twice(command)
+    fn count_operations(command: &Command, reply: Option<&Self::Reply>, gauges: &StoreGauges) {
+        gauges.operations.count_command(command, reply);
     }
 
-    fn count_operations(command: &Command, reply: Option<&Self::Reply>, counts: &super::OperationCounts) {
-        counts.count_command(command, reply);
+    fn update_gauges(state: &Executor<Mvcc>, gauges: &StoreGauges) {
+        let store = &state.machine;
+        gauges.constraints.store(StoreConstraints {
+            lacks_headroom: lacks_headroom(state),
+            alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
+                .map(|kind| store.alarms().iter().any(|it| it.kind == kind)),
+            limits: store.request_limits(),
+            leases: (!store.has_fixed_lease_limit()).then(|| store.leases_in_use()),
+        });
     }
 
     fn request_constraints(state: &Executor<Mvcc>) -> RequestConstraints {
@@ -111,14 +159,6 @@ impl RuntimeMachine for Mvcc {
         RequestConstraints {
             awaits_restore,
             lacks_memory,
-            lacks_headroom: state.machine.has_pre_quota_data()
-                && Mvcc::cluster_memory_quota(state).is_none_or(|quota| {
-                    state.machine.memory_footprint().is_at_data_memory_limit(quota.saturating_add(quota / 16))
-                }),
-            alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
-                .map(|kind| state.machine.alarms().iter().any(|it| it.kind == kind)),
-            limits: state.machine.request_limits(),
-            leases: (!state.machine.has_fixed_lease_limit()).then(|| state.machine.leases_in_use()),
             command_bytes: state.machine.request_bytes_max() + COMMAND_OVERHEAD_BYTES,
         }
     }
@@ -150,12 +190,6 @@ impl RuntimeMachine for Mvcc {
         Mvcc::permissions(self)
     }
 
-    fn peer_token(&self) -> Option<String> {
-        let (version, record) = Mvcc::permissions(self);
-        let users = Users::parse(version, &record);
-        users.are_enforced().then(|| peer_token(users.secret()))
-    }
-
     fn history_bytes(&self) -> u64 {
         Mvcc::history_bytes(self)
     }
@@ -183,10 +217,6 @@ impl RuntimeMachine for Mvcc {
         Mvcc::tombstones(self)
     }
 
-    fn collect(keep: u64) -> Option<Command> {
-        Some(Command::Collect { keep })
-    }
-
     fn floor(&self) -> u64 {
         Mvcc::floor(self)
     }
@@ -201,7 +231,7 @@ impl RuntimeMachine for Mvcc {
     fn key(place: &ItemKey) -> Option<Cow<'_, [u8]>> {
         let key = match place {
             ItemKey::Floor => return None,
-            ItemKey::Key(key) => return Some(super::kv::key_on_disk(key).into()),
+            ItemKey::Key(key) => return Some(crate::kv::key_on_disk(key).into()),
             &ItemKey::Record(Position { revision, index }) => {
                 [&[TABLE_ITEM_KEY_PREFIX, b'r'][..], &revision.to_be_bytes(), &index.to_be_bytes()].concat()
             }

@@ -4,11 +4,9 @@
 //! order. So each page is filled before the next one is begun, and the number of pages follows from
 //! the sizes of the records. No store with the same records can have fewer pages.
 
-use crate::machine::RuntimeMachine;
-use crate::machine::mvcc::restore_memory_limit;
-use crate::storage::lmdb::page_count::PageCounter;
-use crate::storage::lmdb::{codec, split_table};
 use paxos_consensus::machine::StateMachine;
+use paxos_machine::store::restore_memory_limit;
+use paxos_runtime::storage::{EtcdQuota, StoredItem, page_bytes};
 use paxos_store::{Item, ItemKey, MemoryFootprint, Mvcc, Position, Record, Revision, TableItem};
 use serde::{Deserialize, Serialize};
 
@@ -63,7 +61,7 @@ pub struct RestoreNeed {
 impl RestoreSize {
     /// Compares this size with each of the `limits` that is set.
     pub fn compare_with(self, limits: RestoreLimits) -> impl Iterator<Item = RestoreNeed> {
-        let quota = limits.quota_bytes.map(super::etcd_quota::EtcdQuota::new).map(|quota| RestoreNeed {
+        let quota = limits.quota_bytes.map(EtcdQuota::new).map(|quota| RestoreNeed {
             limit: RestoreLimit::EtcdQuota,
             needed_bytes: self.etcd_bytes,
             available_bytes: quota.bytes(),
@@ -85,41 +83,10 @@ impl RestoreSize {
     }
 }
 
-/// The length of an item's key and value in the database.
-#[derive(Clone, Copy)]
-struct StoredItem {
-    key_bytes: u32,
-    value_bytes: u32,
-}
-
-impl StoredItem {
-    /// Encodes the item in `buffer`, to measure it.
-    fn of(place: &ItemKey, item: &Item, buffer: &mut Vec<u8>) -> StoredItem {
-        buffer.clear();
-        *buffer = Mvcc::write_item(place, item, std::mem::take(buffer));
-        let key_bytes = Mvcc::key(place).map_or(0, |key| key.len() as u32);
-        StoredItem { key_bytes, value_bytes: (codec::CHECKSUM_BYTES + buffer.len()) as u32 }
-    }
-}
-
-/// Returns the size of the pages that `items` take if they are written in this order, in bytes.
-fn page_bytes(items: impl Iterator<Item = StoredItem>) -> u64 {
-    let mut main_parts = PageCounter::default();
-    let mut rests = PageCounter::default();
-    for StoredItem { key_bytes, value_bytes } in items {
-        let rest_bytes = split_table::rest_bytes(value_bytes as usize);
-        main_parts.append(key_bytes as usize, value_bytes as usize - rest_bytes);
-        if rest_bytes > 0 {
-            rests.append(key_bytes as usize, rest_bytes);
-        }
-    }
-    main_parts.bytes() + rests.bytes()
-}
-
 /// Returns the size of the pages that `store` takes in a new data directory, with its history.
 pub fn snapshot_page_bytes(store: &Mvcc) -> u64 {
     let mut buffer = Vec::new();
-    page_bytes(store.items(None).map(|(place, item)| StoredItem::of(&place, &item, &mut buffer)))
+    page_bytes(store.items(None).map(|(place, item)| StoredItem::of::<Mvcc>(&place, &item, &mut buffer)))
 }
 
 /// Adds up the contents of a backup, in any order.
@@ -140,7 +107,7 @@ impl RestoreSizeCounter {
         self.size.footprint.add_memory_of_record(record);
         let place = ItemKey::Record(Position { revision: record.mod_revision, index: 0 });
         let item = Item::Table(TableItem::Record(record.clone().into()));
-        self.records.push((record.mod_revision, StoredItem::of(&place, &item, &mut self.buffer)));
+        self.records.push((record.mod_revision, StoredItem::of::<Mvcc>(&place, &item, &mut self.buffer)));
     }
 
     /// Adds `count` leases.

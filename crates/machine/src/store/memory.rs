@@ -3,6 +3,16 @@
 
 use paxos_store::{Command, MemoryFootprint, Operation, Record, Request, extra_memory_to_delete_key};
 
+/// The bytes of memory that the record of a deleted key occupies until old revisions are compacted.
+/// A long key needs more: see [`deletion_record_memory_bytes`].
+pub const MEMORY_BYTES_PER_DELETED_KEY: u64 = 512;
+
+/// Returns the bytes of memory that the record of deleting `key` occupies until old revisions are
+/// compacted.
+pub fn deletion_record_memory_bytes(key: &[u8]) -> u64 {
+    MEMORY_BYTES_PER_DELETED_KEY + extra_memory_to_delete_key(key)
+}
+
 /// Returns how many bytes of values fit into `memory_bytes`. A [`MemoryFootprint`] counts a quarter
 /// more than the size of a value.
 pub(super) fn value_bytes_in_memory(memory_bytes: u64) -> u64 {

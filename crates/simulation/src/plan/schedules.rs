@@ -1,94 +1,10 @@
-//! The faults of a run, and when they happen.
+//! Draws schedules of faults.
 
-use super::{log_uniform, ms};
+use super::{Fault, FaultKind, Moment, Shape, Target, log_uniform, ms};
 use crate::random::Random;
 use std::time::Duration;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
-    Leader,
-    /// The follower at this position, counted round the followers.
-    Follower(usize),
-    LeaderAndFollower(usize),
-    All,
-    /// The member on this machine.
-    Machine(usize),
-}
-
-/// When a process is killed, once its fault is due.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
-    Now,
-    /// Between a write and its sync.
-    AtSync,
-    /// Just after a client has seen the node's latest state.
-    AfterAnswer,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FaultKind {
-    /// `kill -9`.
-    Crash(Moment),
-    PowerCut(Moment),
-    /// `SIGTERM`.
-    Stop,
-    Pause,
-    /// Cuts the links between the targets and the others, or only those with one other member.
-    Cut {
-        outgoing: bool,
-        incoming: bool,
-        only_one_peer: bool,
-    },
-    /// Cuts off each new leader soon after its election, and reconnects the one before it. Members
-    /// are left with different votes for the same slots.
-    RotateLeaders,
-    /// Breaks the target's connections to other members, and loses what is on its way.
-    ResetConnections,
-    /// So many packets are lost that no progress is due over these links.
-    LossyLink {
-        lost_per_mille: u64,
-    },
-    SlowLink {
-        latency_ms: u64,
-        bytes_per_second: u64,
-        lost_per_mille: u64,
-    },
-    SlowDisk {
-        commit_ms: u64,
-    },
-    DiskHangs,
-    FullDisk {
-        free_bytes: u64,
-    },
-    /// Every write fails for lack of space, although the disk reports free space. That happens with
-    /// quotas, and with file systems that never overwrite in place.
-    WritesFail,
-    SyncFails,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct Fault {
-    /// When the fault begins, after the start of the clients.
-    pub at: Duration,
-    pub lasts: Duration,
-    pub kind: FaultKind,
-    pub target: Target,
-    /// How often the targets are also restarted, during the fault or just after it. The code that
-    /// starts a node rarely meets other faults by chance.
-    pub restarts: u32,
-}
-
-impl Fault {
-    pub fn new(at: Duration, lasts: Duration, kind: FaultKind, target: Target) -> Fault {
-        Fault { at, lasts, kind, target, restarts: 0 }
-    }
-
-    fn with_random_restarts(self, random: &mut Random) -> Fault {
-        Fault { restarts: *random.pick(&[0, 0, 0, 0, 0, 1, 2, 3]), ..self }
-    }
-}
-
-pub(super) fn draw_slow_link(random: &mut Random) -> FaultKind {
+pub fn draw_slow_link(random: &mut Random) -> FaultKind {
     FaultKind::SlowLink {
         latency_ms: log_uniform(random, 5..150),
         bytes_per_second: *random.pick(&[60_000, 125_000, 1_250_000]),
@@ -125,6 +41,43 @@ const DEGRADATIONS: [DrawKind; 6] = [
     |_| FaultKind::SyncFails,
 ];
 
+/// The faults that only [`draw_each_kind`] has.
+const OTHERS: [DrawKind; 8] = [
+    |_| FaultKind::Partition(Shape::Star),
+    |_| FaultKind::Partition(Shape::Chain),
+    |random| FaultKind::Partition(Shape::Any(random.next_u64())),
+    |random| FaultKind::GarbledLink { garbled_per_mille: random.within(10..100) },
+    |random| FaultKind::CrashInTransfer { after_ms: random.below(150) },
+    |_| FaultKind::DeposedLeader,
+    |random| FaultKind::ClockJump { ms: random.within(1000..1_000_000_000) as i64 * *random.pick(&[-1, 1]) },
+    |_| FaultKind::Demote,
+];
+
+/// The faults that always hit the leader in [`draw_each_kind`].
+const OF_THE_LEADER: [FaultKind; 7] = [
+    FaultKind::Crash(Moment::Now),
+    FaultKind::Pause,
+    FaultKind::Cut { outgoing: true, incoming: false, only_one_peer: false },
+    FaultKind::Cut { outgoing: false, incoming: true, only_one_peer: false },
+    FaultKind::Partition(Shape::Halves { target_has_majority: false }),
+    FaultKind::Partition(Shape::Halves { target_has_majority: true }),
+    FaultKind::Demote,
+];
+
+/// The faults that hit all members at once in [`draw_each_kind`].
+const OF_ALL: [FaultKind; 6] = [
+    FaultKind::Crash(Moment::Now),
+    FaultKind::Crash(Moment::AtSync),
+    FaultKind::CrashAtFullDisk,
+    FaultKind::ISOLATION,
+    FaultKind::LossyLink { lost_per_mille: 200 },
+    FaultKind::GarbledLink { garbled_per_mille: 50 },
+];
+
+fn draw_one_member(random: &mut Random) -> Target {
+    if random.percent(50) { Target::Leader } else { Target::Follower(random.below(6) as usize) }
+}
+
 fn draw_target(random: &mut Random) -> Target {
     let follower = random.below(4) as usize;
     match random.below(10) {
@@ -136,7 +89,7 @@ fn draw_target(random: &mut Random) -> Target {
 }
 
 /// Draws faults of about a third of all kinds, which begin at any time within `duration`.
-pub(super) fn draw_mix(random: &mut Random, duration: Duration) -> Vec<Fault> {
+pub fn draw_mix(random: &mut Random, duration: Duration) -> Vec<Fault> {
     let kinds = Vec::from_iter(OUTAGES.into_iter().chain(DEGRADATIONS).filter(|_| random.percent(30)));
     let duration_ms = duration.as_millis() as u64;
     // Many short faults test safety. A few long ones leave the time in which progress is due.
@@ -156,7 +109,7 @@ pub(super) fn draw_mix(random: &mut Random, duration: Duration) -> Vec<Fault> {
 }
 
 /// Draws faults that follow each other closely. Most hit the leader, and outlast an election.
-pub(super) fn draw_elections(random: &mut Random, duration: Duration) -> Vec<Fault> {
+pub fn draw_elections(random: &mut Random, duration: Duration) -> Vec<Fault> {
     let mut kinds = Vec::from_iter((0..3).map(|_| *random.pick(&OUTAGES)));
     kinds.extend((0..random.below(3)).map(|_| *random.pick(&DEGRADATIONS)));
     let mut faults = Vec::new();
@@ -175,7 +128,7 @@ pub(super) fn draw_elections(random: &mut Random, duration: Duration) -> Vec<Fau
 }
 
 /// Draws one fault after the other. Most last until progress is due in spite of them.
-pub(super) fn draw_long_ones(random: &mut Random, duration: Duration) -> Vec<Fault> {
+pub fn draw_long_ones(random: &mut Random, duration: Duration) -> Vec<Fault> {
     let kinds = [&OUTAGES[..], &DEGRADATIONS, &DEGRADATIONS].concat();
     let mut faults = Vec::new();
     let mut at = ms(random.below(2000));
@@ -190,9 +143,8 @@ pub(super) fn draw_long_ones(random: &mut Random, duration: Duration) -> Vec<Fau
 
 /// Repeats one fault of which the peers get no sign, so that their connections go stale. After a
 /// short pause their timers back off further, and after a long one their recovery is due.
-pub(super) fn draw_silent_ones(random: &mut Random, duration: Duration) -> Vec<Fault> {
-    let cut = FaultKind::Cut { outgoing: true, incoming: true, only_one_peer: false };
-    let outages = [FaultKind::Pause, FaultKind::PowerCut(Moment::Now), cut];
+pub fn draw_silent_ones(random: &mut Random, duration: Duration) -> Vec<Fault> {
+    let outages = [FaultKind::Pause, FaultKind::PowerCut(Moment::Now), FaultKind::ISOLATION];
     let kind = if random.percent(50) { FaultKind::DiskHangs } else { *random.pick(&outages) };
     let mut faults = Vec::new();
     let mut at = ms(random.within(1000..3000));
@@ -207,7 +159,7 @@ pub(super) fn draw_silent_ones(random: &mut Random, duration: Duration) -> Vec<F
 
 /// Draws disks that hang or are very slow, mostly all at once. They begin after the clients have
 /// had time for their first renewals, which need the disks.
-pub(super) fn draw_stalls(random: &mut Random, duration: Duration) -> Vec<Fault> {
+pub fn draw_stalls(random: &mut Random, duration: Duration) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut at = ms(random.within(6000..8000));
     while at < duration {
@@ -222,10 +174,9 @@ pub(super) fn draw_stalls(random: &mut Random, duration: Duration) -> Vec<Fault>
 
 /// Draws an outage during which a follower falls behind. The follower comes back over a slow link,
 /// and the leader dies before it has caught up. Independent faults rarely meet in this order.
-pub(super) fn draw_failover_beside_lagging_member(random: &mut Random, duration: Duration) -> Vec<Fault> {
+pub fn draw_failover_beside_lagging_member(random: &mut Random, duration: Duration) -> Vec<Fault> {
     let follower = Target::Follower(random.below(4) as usize);
-    let cut = FaultKind::Cut { outgoing: true, incoming: true, only_one_peer: false };
-    let outage = *random.pick(&[cut, FaultKind::Pause, FaultKind::Crash(Moment::Now)]);
+    let outage = *random.pick(&[FaultKind::ISOLATION, FaultKind::Pause, FaultKind::Crash(Moment::Now)]);
     let returns_at = ms(random.within(4000..12_000));
     let leader_dies_at = returns_at + ms(random.below(3000));
     vec![
@@ -233,4 +184,68 @@ pub(super) fn draw_failover_beside_lagging_member(random: &mut Random, duration:
         Fault::new(Duration::ZERO, returns_at, outage, follower),
         Fault::new(leader_dies_at, duration - leader_dies_at, FaultKind::Crash(Moment::Now), Target::Leader),
     ]
+}
+
+/// Draws one short fault after the other. Each kind that `is_wanted` comes once before any comes
+/// again. Some have a second fault in their middle: another wanted one, or a demotion.
+pub fn draw_each_kind(
+    random: &mut Random,
+    duration: Duration,
+    is_wanted: impl Fn(&Fault) -> bool,
+    is_possible: impl Fn(FaultKind) -> bool,
+) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    let mut deck = Vec::new();
+    let mut at = Duration::ZERO;
+    while at < duration {
+        // A deck may lack what is wanted, since it has most kinds at one random member only.
+        for _ in 0..100 {
+            if deck.is_empty() {
+                deck.extend(draw_deck(random).filter(|fault| is_wanted(fault) && is_possible(fault.kind)));
+            }
+        }
+        let Some(fault) = (!deck.is_empty()).then(|| deck.swap_remove(random.below(deck.len() as u64) as usize)) else {
+            break;
+        };
+        at += ms(random.within(100..700));
+        let lasts = ms(random.within(300..1800));
+        faults.push(Fault { at, lasts, ..fault });
+        let seconds = [FaultKind::Crash(Moment::Now), FaultKind::Pause, FaultKind::LossyLink { lost_per_mille: 100 }];
+        let second = match is_possible(FaultKind::Demote) && random.percent(60) {
+            true => Some(FaultKind::Demote),
+            false => random.percent(25).then(|| *random.pick(&seconds)),
+        };
+        let second = second.map(|kind| Fault::new(at + lasts / 2, lasts / 2, kind, draw_one_member(random)));
+        let fits = |second: &Fault| is_possible(second.kind) && (second.kind == FaultKind::Demote || is_wanted(second));
+        // A second fault would spoil one that has stages.
+        faults.extend(second.filter(|second| fits(second) && fault.parts().len() == 1));
+        at += lasts;
+    }
+    faults
+}
+
+/// Draws one fault of each kind, without its times.
+fn draw_deck(random: &mut Random) -> impl Iterator<Item = Fault> + use<> {
+    let kinds = OUTAGES.into_iter().chain(DEGRADATIONS).chain(OTHERS);
+    let of_one = Vec::from_iter(kinds.map(|draw| (draw(random), draw_one_member(random))));
+    let fixed =
+        OF_THE_LEADER.map(|kind| (kind, Target::Leader)).into_iter().chain(OF_ALL.map(|kind| (kind, Target::All)));
+    of_one.into_iter().chain(fixed).map(|(kind, target)| Fault::new(Duration::ZERO, Duration::ZERO, kind, target))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wanted_fault_fills_the_time_and_comes_alone() {
+        let duration = Duration::from_secs(60);
+        for seed in 0..50 {
+            let is_wanted = |fault: &Fault| fault.name() == "partition: mute a follower";
+            let faults =
+                draw_each_kind(&mut Random::new(seed, 0), duration, is_wanted, |kind| kind != FaultKind::Demote);
+            assert!(faults.iter().all(is_wanted), "seed {seed}");
+            assert!(faults.last().is_some_and(|last| last.at + last.lasts >= duration), "seed {seed}");
+        }
+    }
 }

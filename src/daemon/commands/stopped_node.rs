@@ -1,18 +1,18 @@
 //! The checks with which `node replace` refuses an unsafe or pointless replacement. They query the
 //! other nodes over HTTP.
 
-use crate::StoredOf;
-use crate::cluster::Member;
-use crate::cluster::peer_client::{PeerClient, PeerResponse, ask, error_message, get, reported_extra_timeout};
-use crate::machine::RuntimeMachine;
-use crate::options::{NodeConfig, Options};
-use crate::storage::identity::StoreId;
-use crate::tls;
+use crate::service::tokens::peer_token;
 use paxos_consensus::identity;
-use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::ballot::Slot;
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::{Replica, State};
+use paxos_runtime::StoredOf;
+use paxos_runtime::cluster::Member;
+use paxos_runtime::cluster::peer_client::{PeerClient, PeerResponse, ask, error_message, get, reported_extra_timeout};
+use paxos_runtime::options::{NodeConfig, Options};
+use paxos_runtime::storage::identity::StoreId;
+use paxos_runtime::tls;
+use paxos_store::{Mvcc, Users};
 use serde_json::Value;
 use stateright::actor::{Actor, Id, Out};
 use std::sync::Arc;
@@ -41,15 +41,15 @@ fn check_node_is_up_to_date(address: &str, client: &PeerClient) -> Result<(), St
 }
 
 /// What a stopped node knows of its cluster, from a replay of its stored log.
-pub struct StoppedNode<'a, M: RuntimeMachine = Kv> {
+pub(super) struct StoppedNode<'a> {
     config: &'a Options,
     /// The members in the configuration file. Empty if the node joined a running cluster.
     file: &'a [NodeConfig],
     number: usize,
     /// The store holds the decision of every slot below this one.
     decided: Slot,
-    replica: Replica<M>,
-    state: State<M>,
+    replica: Replica<Mvcc>,
+    state: State<Mvcc>,
 }
 
 /// A node's `/status`, and the client address at which it answered.
@@ -58,10 +58,10 @@ struct FetchedStatus {
     status: Value,
 }
 
-impl<'a, M: RuntimeMachine> StoppedNode<'a, M> {
+impl<'a> StoppedNode<'a> {
     /// Replays `stored`, the durable state of node `number`. If the node joined a running cluster
     /// (`has_joined`), the list of nodes in `config` is ignored.
-    pub fn new(config: &'a Options, number: usize, has_joined: bool, stored: Option<&StoredOf<M>>) -> Self {
+    pub(super) fn new(config: &'a Options, number: usize, has_joined: bool, stored: Option<&StoredOf<Mvcc>>) -> Self {
         let file = if has_joined { &[] } else { &config.nodes[..] };
         let replica = Replica::new(Configuration::of_voters(file.len()), config.replica_options());
         let state = replica.on_start(Id::from(number), &stored.cloned(), &mut Out::new());
@@ -73,13 +73,13 @@ impl<'a, M: RuntimeMachine> StoppedNode<'a, M> {
     }
 
     /// Whether `node` is a member.
-    pub fn is_member(&self, node: u64) -> bool {
+    pub(super) fn is_member(&self, node: u64) -> bool {
         self.membership().members.contains_key(&Id::from(node as usize))
     }
 
     /// Whether this node and `peer` are the only voters, so that this node has every acknowledged
     /// write.
-    pub fn is_pair(&self, peer: usize) -> bool {
+    pub(super) fn is_pair(&self, peer: usize) -> bool {
         identity::is_pair(&self.replica, &self.state, self.number.into(), peer.into())
     }
 
@@ -112,17 +112,23 @@ impl<'a, M: RuntimeMachine> StoppedNode<'a, M> {
         let open =
             |options| tls::open(self.config, options, self.config.serving.tls.clone(), self.number as u64, &address);
         let tls = self.config.tls.as_ref().map(open).transpose()?.map(Arc::new);
-        Ok(PeerClient { tls, token: self.state.executor.machine.peer_token(), ..PeerClient::default() })
+        let (version, record) = self.state.executor.machine.permissions();
+        let users = Users::parse(version, &record);
+        Ok(PeerClient { tls, token: users.are_enforced().then(|| peer_token(users.secret())), ..PeerClient::default() })
     }
 
     /// Returns the status of `peer`, if it is running with the disk ID `known`.
-    pub fn fetch_peer_status_if_disk_matches(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
+    pub(super) fn fetch_peer_status_if_disk_matches(
+        &self,
+        peer: usize,
+        known: StoreId,
+    ) -> Result<Option<Value>, String> {
         let status = self.fetch_node_status(peer, &self.new_peer_client()?).ok().map(|fetched| fetched.status);
         Ok(status.filter(|status| status["store"] == known.to_string()))
     }
 
     /// Fails if `peer` is running with the disk ID `known`, so that there is nothing to replace.
-    pub fn check_peer_disk_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
+    pub(super) fn check_peer_disk_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
         match self.fetch_peer_status_if_disk_matches(peer, known)? {
             Some(status) if status["fenced"].is_null() => Err(format!(
                 "node {peer} runs, and still has the store (data directory) that its peers know, so there is \
@@ -134,7 +140,7 @@ impl<'a, M: RuntimeMachine> StoppedNode<'a, M> {
 
     /// Checks that it is safe to tell this node that `peer` has a new disk. `known` is the peer's
     /// old disk ID. An error names the violated rule and the remedy.
-    pub fn check(&self, peer: usize, known: StoreId) -> Result<(), String> {
+    pub(super) fn check(&self, peer: usize, known: StoreId) -> Result<(), String> {
         let index = self.number;
         let decided = self.decided;
         let members = self.membership();
