@@ -86,7 +86,7 @@ pub(crate) fn identity_of_joining_node(number: u64, cluster_id: u64) -> NodeIden
 }
 
 impl Server {
-    /// Starts the node with this `identity`, whose addresses are those of entry `index` of the nodes.
+    /// Starts the node with this `identity`, at the addresses of entry `index` of the nodes.
     pub fn start(
         Config { node: config, store: options }: &Config,
         index: usize,

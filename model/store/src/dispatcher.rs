@@ -12,7 +12,7 @@
 //!
 //! # Invariants
 //!
-//! - The state that authorizes watches never moves backwards, although the node's applied state may.
+//! - The state that authorizes watches never moves backwards, although the applied state may.
 //! - A watch waits only while a poll of the newest state would give it no event and no error.
 
 pub use super::history_index::HistoryIndex;

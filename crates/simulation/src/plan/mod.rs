@@ -181,8 +181,11 @@ impl Fault {
                 let others = (0..machines).filter(is_other).filter(|other| !only_one_peer || members.contains(other));
                 let others = Vec::from_iter(others.take(if only_one_peer { 1 } else { usize::MAX }));
                 let pairs = || targets.iter().flat_map(|target| others.iter().map(|other| (*target, *other)));
-                let reversed = pairs().map(|(target, other)| (other, target));
-                pairs().filter(|_| outgoing).chain(reversed.filter(|_| incoming)).collect()
+                let mut links = if outgoing { pairs().collect() } else { Vec::new() };
+                if incoming {
+                    links.extend(pairs().map(|(target, other)| (other, target)));
+                }
+                links
             }
             FaultKind::Partition(shape) => {
                 let mut order = members.to_vec();

@@ -16,9 +16,9 @@
 //! not share a voter. In both cases the timers begin again, and only new serial numbers are renewed
 //! in memory. A change of learners keeps the quorums, and so the timers.
 //!
-//! 4. Timers that begin again and again would never run out. So a voter also times how long a serial
-//!    number has been *closed*: refused for good by a quorum. No renewal that is sent from then on
-//!    succeeds in memory, so after one more TTL the lease expires without consent.
+//! 4. Timers that begin again and again would never run out. So a voter also times how long a
+//!    serial number has been *closed*: refused for good by a quorum. No renewal that is sent from
+//!    then on succeeds in memory, so after one more TTL the lease expires without consent.
 //!
 //! | file | decides |
 //! |---|---|

@@ -34,7 +34,7 @@ impl LimitUse {
 /// The size of the current keys in the units of each limit on disk space.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct KeyBytes {
-    /// In the units of [`RuntimeMachine::state_bytes`](crate::machine::RuntimeMachine::state_bytes).
+    /// In the units of [`state_bytes`](crate::machine::RuntimeMachine::state_bytes).
     pub state_bytes: u64,
     /// In the units of `--quota-backend-bytes`.
     pub etcd_bytes: u64,

@@ -32,7 +32,8 @@ pub(super) fn check(world: &World, scope: &LeaseQuorumScope) -> Check {
     }
     catch_up(&mut world, scope);
     let voters = scope.memberships[world.log.count(Change::Members)];
-    for down in voters.iter().filter(|_| voters.len() >= 3).map(Some).chain([None]) {
+    let may_be_down = if voters.len() >= 3 { voters } else { &[] };
+    for down in may_be_down.iter().map(Some).chain([None]) {
         let running = Vec::from_iter(voters.iter().copied().filter(|node| Some(node) != down));
         for disturbance in [Disturbance::Nothing, Disturbance::Restarts, Disturbance::Changes] {
             ends_in_time(world.clone(), &running, voters, disturbance, scope)?;
@@ -76,7 +77,7 @@ fn ends_in_time(
                 .iter()
                 .filter(|node| !running.contains(node))
                 .for_each(|node| tally.record(*node, VoterAnswer::default()));
-            // The asker's own answer comes first, and a node counts none after the round is settled.
+            // The asker's own answer comes first, and none counts after the round is settled.
             for node in [asker].into_iter().chain(running.iter().filter(|node| *node != asker)) {
                 let answer = world.ask(*node, &question);
                 if !tally.is_settled() {

@@ -443,7 +443,10 @@ impl Cluster {
     fn settle(&mut self, group: Group) {
         (0..self.hosts.len()).for_each(|at| _ = self.work_alone(at));
         for _ in 0..STEPS_MAX {
-            let Some(step) = self.next_in_exchange(group).filter(|_| self.findings.violated.is_empty()) else { return };
+            if !self.findings.violated.is_empty() {
+                return;
+            }
+            let Some(step) = self.next_in_exchange(group) else { return };
             self.take(&step);
             self.work_alone(step.node());
         }
